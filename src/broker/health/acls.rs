@@ -32,6 +32,7 @@ pub(super) fn add_findings(view: &View<'_>, reports: &NodeReports<'_>, findings:
 fn check_enforcement(image: &MetadataImage) -> Option<Finding> {
     let open = format_node_list(&image.nodes_with_acl_mode(NodeAclMode::Open));
     let enforcing = format_node_list(&image.nodes_with_acl_mode(NodeAclMode::Enforcing));
+
     match image.acl_scope() {
         Some(AclScope::PerNode) => Some(
             Finding::new("a node that starts without ACLs would open the whole cluster")
@@ -56,6 +57,7 @@ fn check_revocations(view: &View<'_>, reports: &NodeReports<'_>) -> Option<Findi
     if image.acl_scope().is_none() && image.nodes_with_acl_mode(NodeAclMode::Enforcing).is_empty() {
         return None;
     }
+
     let stale_nodes: Vec<NodeId> = match reports.leader_report(GroupId::METADATA) {
         Some(controller) => {
             let is_stale = |node: &NodeId| {

@@ -50,6 +50,7 @@ pub(super) fn unreadable_finding(
         );
         command = Some(format!("corelog cluster drain {}", view.node));
     }
+
     TierFinding {
         kind: RECORDS_UNREADABLE,
         message,
@@ -75,6 +76,7 @@ pub(crate) fn report_once(lines: Vec<FindingSummary>) -> Vec<FindingSummary> {
     let Some(gravest) = failures.iter().min_by_key(|line| rank(line)) else {
         return kept;
     };
+
     let nodes = BTreeSet::from_iter(failures.iter().filter_map(|line| line.node));
     let mut suffix = String::new();
     if nodes.len() > 1 {
@@ -93,6 +95,7 @@ pub(crate) fn report_once(lines: Vec<FindingSummary>) -> Vec<FindingSummary> {
             });
         }
     }
+
     kept.extend(merge_summaries_by(gravest_lines, |_| String::new()));
     merge_summaries(kept)
 }

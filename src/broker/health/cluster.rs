@@ -40,6 +40,7 @@ pub(crate) fn cluster_findings(
     if let Some((kind, message)) = controller::check_quorum(view, reports, unresponsive) {
         findings.set(kind, FindingSubject::Cluster, Finding::new(message));
     }
+
     let image = view.image;
     for kind in [SHARED_ADDRESS, SHARED_LOOPBACK] {
         findings.set_or_clear(
@@ -56,11 +57,13 @@ pub(crate) fn cluster_findings(
     let level = check_feature_level(image)
         .map(|message| Finding::new(message).with_command(FINALIZE_COMMAND));
     findings.set_or_clear(LEVEL_NOT_FINALIZED, FindingSubject::Cluster, level);
+
     findings.set_or_clear(
         METADATA_BEHIND,
         FindingSubject::Cluster,
         controller::check_metadata_term(view, reports).map(Finding::new),
     );
+
     add_stalled_elections(reports, &mut findings);
     add_two_replica_warnings(image, &mut findings);
     super::acls::add_findings(view, reports, &mut findings);
@@ -89,6 +92,7 @@ fn check_feature_level(image: &MetadataImage) -> Option<String> {
     if image.feature_level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
         return None;
     }
+
     // A single node needs none of the rules: its configuration file and clock are the cluster's.
     if image.nodes().count() < 2 {
         return Some(format!(
@@ -103,6 +107,7 @@ fn check_feature_level(image: &MetadataImage) -> Option<String> {
             format_node_list(&outdated)
         )
     };
+
     Some(format!(
         "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
          permit of the controller quorum; retention and durability are settings of the cluster, not of each node's \
@@ -163,12 +168,14 @@ fn check_shared_addresses(image: &MetadataImage, kind: FindingKind) -> Option<Fi
             if shared_address_kind(address.0, node.listeners.len()) != kind {
                 continue;
             }
+
             let nodes = nodes_by_address.entry(address).or_default();
             if !nodes.contains(&node.id) {
                 nodes.push(node.id);
             }
         }
     }
+
     let ((host, port), nodes) = nodes_by_address.iter().find(|(_, nodes)| nodes.len() > 1)?;
     Some(Finding::new(format!(
         "nodes {} advertise the same address, {host}:{port}, so clients reach only one of them there: restart each \
@@ -181,6 +188,7 @@ fn check_shared_addresses(image: &MetadataImage, kind: FindingKind) -> Option<Fi
 fn add_stalled_elections(reports: &NodeReports<'_>, findings: &mut Findings) {
     let message = "the partition is offline although all its nodes respond. If this lasts and no other finding explains it, \
                its replicas can't elect a leader";
+
     let partitions = reports.image.topics().flat_map(|topic| topic.partitions());
     for partition in partitions.filter(|partition| reports.is_election_stalled(partition)) {
         // The command is safe whatever the cause: it lists what each replica has, and changes
@@ -197,6 +205,7 @@ fn add_two_replica_warnings(image: &MetadataImage, findings: &mut Findings) {
         ..3 => Finding::new(format!("{message}: add a third node")),
         _ => Finding::new(message).with_command("corelog topic alter {topic} --replicas 3"),
     };
+
     for partition in image.topics().flat_map(|topic| topic.partitions()) {
         if partition.target().len() == 2 {
             let subject = FindingSubject::Group(partition.group);
@@ -220,6 +229,7 @@ fn add_shared_rack_warnings(image: &MetadataImage, findings: &mut Findings) {
             ))
             .with_command("corelog topic alter {topic} -s corelog.balance.enable=true")
         };
+
         for partition in topic.partitions() {
             if image.shares_rack_needlessly(&partition.target_nodes()) {
                 findings.set(
@@ -256,6 +266,7 @@ mod tests {
             });
             let warning =
                 check_native_addresses(&Vec::from_iter((1..).map(NodeId).zip(&addresses)));
+
             let listed = warning
                 .as_ref()
                 .and_then(|text| text.split_once("reach ")?.1.split(": ").next());

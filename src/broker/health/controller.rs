@@ -27,6 +27,7 @@ pub(super) fn check_quorum(
 ) -> Option<(FindingKind, String)> {
     let group = GroupId::METADATA;
     let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
+
     let mut unreachable = Vec::new();
     let mut unresponsive_voters = Vec::new();
     let mut lost_state = Vec::new();
@@ -39,6 +40,7 @@ pub(super) fn check_quorum(
             lost_state.push(node);
         }
     }
+
     // A leader may exist without having reported: its link to this node may be down, or its version
     // may have no health reports.
     let cached = view.leadership(group);
@@ -67,6 +69,7 @@ pub(super) fn check_quorum(
     let reasons = Vec::from_iter(
         reasons.map(|(message, nodes)| format!("{message} {}", format_node_list(nodes))),
     );
+
     let message = format!(
         "the controller quorum is lost: of its nodes {}, {}. No topic or setting can change until a majority is back with \
          its latest data directories. If those are gone for good, {RECOVER_HINT}",

@@ -41,6 +41,7 @@ pub(super) fn add_findings(
         );
         findings.set(DISK_FULL, FindingSubject::Node, Finding::new(message));
     }
+
     for (group, range) in repairs.block_repairs() {
         findings.set(
             CORRUPT_REPLICA,
@@ -48,17 +49,20 @@ pub(super) fn add_findings(
             repair_finding(view, group, range),
         );
     }
+
     for (group, replica) in view.replicas {
         if let Some(finding) = check_only_replica(view, *group, replica) {
             findings.set(CORRUPT_ONLY_REPLICA, FindingSubject::Group(*group), finding);
         }
     }
+
     for (group, condition) in view.conditions.not_serving() {
         let replica = view.replicas.get(&group);
         let failure = replica.and_then(|replica| replica.check_health().err());
         let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
         let is_tiered =
             replica.is_some_and(|replica| view.image.was_ever_tiered(replica.assignment.key.topic));
+
         let (kind, message) = match condition {
             ReplicaCondition::ReadOnly if is_tiered => (
                 CORRUPT_ONLY_REPLICA,
@@ -114,12 +118,14 @@ fn repair_finding(
     let message = format!(
         "offsets {start} to {end} are corrupt in this replica, and are being fetched from the others"
     );
+
     // If fetching fails, the replica must be rebuilt. That requires the other voters to form a
     // quorum without it.
     let configuration = view.consensus.configuration(group);
     if configuration.is_none_or(|members| members.has_quorum(|voter| voter.node != view.node)) {
         return Finding::new(message);
     }
+
     let message =
         format!("{message}. If this lasts, it must be rebuilt, which needs a third replica");
     match view.image.nodes().count() {
@@ -137,10 +143,12 @@ fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Opt
     if configuration.is_some_and(|configuration| configuration.voters.len() > 1) {
         return None;
     }
+
     let end: Offset = end.min(replica.partition().high_watermark());
     let message = format!(
         "the only replica has corrupt records from offset {start} to {end}, which can't be read"
     );
+
     // A trim would also give up all older records in the bucket.
     if replica
         .partition()

@@ -23,6 +23,7 @@ const PROPOSED_LOCAL_RETENTION: Duration = Duration::from_secs(3600);
 /// Returns this core's lines. Each names the node with the low disk, whichever node leads.
 pub(crate) fn summarize(view: &View<'_>, log: &Log) -> Vec<FindingSummary> {
     let own_low_disk = (log.space_shortfall_bytes() > 0).then_some(view.node);
+
     let mut by_node: BTreeMap<NodeId, Findings> = BTreeMap::new();
     for (group, replica) in view.replicas {
         if !replica.assignment.settings.tiering.is_enabled {
@@ -67,6 +68,7 @@ fn obstacle_finding(node: NodeId, replica: &Replica, obstacle: EarlyDropObstacle
             "its disk is low, but keeps these tiered records, because {cause}"
         ))
     };
+
     let whole_age = replica
         .assignment
         .settings

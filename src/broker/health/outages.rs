@@ -75,6 +75,7 @@ impl OutageLogger {
             (true, false) => changes.push(OutageEvent::QuorumRestored),
             _ => {}
         }
+
         *self = Self {
             unreachable_nodes: lost,
             is_quorum_lost,
@@ -131,6 +132,7 @@ mod tests {
             let lost = lost.iter().copied().map(NodeId).collect();
             assert_eq!(outages.update(lost, &[1, 2, 3].map(NodeId)), expected);
         };
+
         check(&[], &[]);
         // Node 4 has no vote.
         check(&[2, 4], &[NodeLost(NodeId(2)), NodeLost(NodeId(4))]);

@@ -29,6 +29,7 @@ fn add_stale_assignments(view: &View<'_>, findings: &mut Findings) {
         else {
             continue;
         };
+
         let is_behind = match &partition.moving {
             Some(moving) => moving.epoch < configuration.epoch,
             None => {
@@ -39,6 +40,7 @@ fn add_stale_assignments(view: &View<'_>, findings: &mut Findings) {
                         .any(|voter| !partition.replicas.contains(voter))
             }
         };
+
         if is_behind && configuration.epoch > 0 {
             let message = "the partition's log names later replicas than the metadata here. If this lasts although all nodes \
                        reach each other, the metadata was restored from a backup: stop all nodes, keep their data \
@@ -61,6 +63,7 @@ fn add_stuck_reassignments(view: &View<'_>, findings: &mut Findings) {
         let Some(replica) = view.replicas.get(&group) else {
             continue;
         };
+
         let is_only_voter = view
             .consensus
             .configuration(group)
@@ -76,6 +79,7 @@ fn add_stuck_reassignments(view: &View<'_>, findings: &mut Findings) {
             .corrupt_above(replica.partition().local_start());
         let is_corrupt = view.conditions.get(group) == ReplicaCondition::ReadOnly
             || is_only_voter && corrupt.is_some();
+
         if is_corrupt && moving.target.iter().any(|member| member.node != view.node) {
             let message = "the partition is being reassigned, and its new replicas cannot catch up because its only voter \
                        is corrupt. Cancel the reassignment, or give up the corrupt records";

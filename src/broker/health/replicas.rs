@@ -22,6 +22,7 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
             findings.set(LOST_STATE, FindingSubject::Group(group), finding);
         }
     }
+
     for (group, refused) in view.consensus.contradicted_groups() {
         // If another node leads now, a quorum shares the local replica's history. Then the refused
         // node is the one that has diverged.
@@ -31,6 +32,7 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
         } else {
             view.node
         };
+
         let message = format!(
             "node {} was leader with records that differ from those committed here, so this replica keeps its log and \
              refuses that leader",
@@ -47,6 +49,7 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
                  node can take it, undrain one or lower the topic's replicas meanwhile"
             )).with_command(format!("corelog cluster drain {diverged_node}")),
         };
+
         // The metadata gets its own line in the output, because it must be repaired first.
         let subject = if group == GroupId::METADATA {
             FindingSubject::Node

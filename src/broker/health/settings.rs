@@ -12,6 +12,7 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
     if view.core != METADATA_CORE {
         return;
     }
+
     let overruled = view.image.overridden_setting_warnings();
     if !overruled.is_empty() {
         findings.set(

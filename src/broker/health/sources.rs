@@ -19,5 +19,6 @@ pub(crate) fn core_findings(
     super::reassignments::add_findings(view, &mut findings);
     super::settings::add_findings(view, &mut findings);
     super::transactions::add_findings(view, &mut findings);
+
     findings.report(view.node, view.image)
 }

@@ -64,9 +64,11 @@ pub(crate) fn check_may_stop(
     may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
 ) -> StopVerdict {
     let mut obstacles: Vec<StopObstacle> = controller_obstacle(reports, node).into_iter().collect();
+
     let mut topics: Vec<&TopicImage> = reports.image.topics().collect();
     // Only the first partitions are listed by name, so put the users' topics first.
     topics.cold_sort_by_key(|topic| is_internal(&topic.name));
+
     let mut affected: BTreeMap<StopImpact, Vec<Option<String>>> = BTreeMap::new();
     for topic in topics {
         let is_visible = may_describe(reports.image, &topic.name);
@@ -85,6 +87,7 @@ pub(crate) fn check_may_stop(
             }
         }
     }
+
     obstacles.extend(affected.iter().map(|(impact, partitions)| StopObstacle {
         message: impact.describe(&abbreviate_list(partitions)),
         is_by_design: impact.is_by_design(),
@@ -101,6 +104,7 @@ fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopOb
         .iter()
         .map(|voter| voter.node)
         .collect();
+
     // During a reconfiguration, a node that the metadata no longer lists may still be a voter.
     let impact = if reports
         .leader_report(group)
@@ -113,6 +117,7 @@ fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopOb
     } else {
         return None;
     };
+
     let message = match impact {
         StopImpact::OnlyReplica => {
             "the node is the only member of the controller quorum".to_owned()
@@ -158,6 +163,7 @@ fn stop_impact(
     let Some(leader_report) = reports.leader_report(group) else {
         return Some(StopImpact::Offline);
     };
+
     let stays_in_sync = |node: &NodeId| {
         let lags = leader_report.lagging.contains(node)
             || leader_report
@@ -167,12 +173,14 @@ fn stop_impact(
         *node != stopped && !lags && reports.is_replica_usable(group, *node)
     };
     let in_sync: Vec<NodeId> = nodes.iter().copied().filter(stays_in_sync).collect();
+
     // Any of them may become the leader, so assume the one that reaches the fewest others.
     let reachable_counts = in_sync.iter().map(|leader| {
         let is_linked = |node: &&NodeId| reports.are_linked(group, *leader, **node);
         in_sync.iter().filter(is_linked).count()
     });
     let remaining = reachable_counts.min().unwrap_or(0);
+
     // A partition never requires more acknowledgements than it has replicas.
     let min_isr = min_isr.min(replicas);
     if remaining <= replicas / 2 {

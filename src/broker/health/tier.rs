@@ -46,6 +46,7 @@ pub(crate) fn partition_status(
     let leader_epoch = partition.leading_epoch()?;
     let key = replica.assignment.key;
     let topic = view.image.topic(key.topic)?;
+
     let settings = topic.settings().tiering;
     let state = partition.tier_state();
     if !settings.is_enabled
@@ -54,6 +55,7 @@ pub(crate) fn partition_status(
     {
         return None;
     }
+
     let no_progress = TierProgress::default();
     let progress = replica.tier_progress().unwrap_or(&no_progress);
     let mut status = TieredPartition {
@@ -72,6 +74,7 @@ pub(crate) fn partition_status(
         health: TierHealth::CopyDisabled,
         findings: Vec::new(),
     };
+
     if settings.allows_uploads() {
         status.health = upload_health(view, options, progress);
         if status.health == TierHealth::Behind && failures.upload_error.is_some() {
@@ -80,6 +83,7 @@ pub(crate) fn partition_status(
         let finding = upload_finding(&topic.name, &status, progress, replica, &failures);
         status.findings.extend(finding);
     }
+
     if let Some(unreadable) = &failures.unreadable {
         status.health = status.health.max(TierHealth::BucketError);
         let finding = unreadable_finding(view, &status, unreadable);
@@ -102,6 +106,7 @@ pub(crate) fn core_status(
     bucket_error: Option<String>,
 ) -> TierStatus {
     let owner = (view.core == METADATA_CORE).then_some(view.tier_owner);
+
     TierStatus {
         is_read_only: options.is_read_only,
         ownership: owner.map(OwnerStatus::ownership),
@@ -119,6 +124,7 @@ fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> V
         message: format!("requests to the bucket fail: {error}"),
         command: None,
     }));
+
     let Some(owner) = owner else {
         return findings;
     };
@@ -133,6 +139,7 @@ fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> V
             command: Some("corelog tier claim".to_owned()),
         });
     }
+
     if let Some(first) = owner.unknown_prefixes().first() {
         findings.push(TierFinding {
             kind: UNKNOWN_PREFIX,
@@ -144,6 +151,7 @@ fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> V
             command: None,
         });
     }
+
     findings
 }
 
@@ -158,6 +166,7 @@ pub(crate) fn summarize(view: &View<'_>, status: TierStatus) -> Vec<FindingSumma
         };
         findings.set(finding.kind, subject, finding.into());
     }
+
     for partition in status.partitions {
         for finding in partition.findings {
             findings.set(
@@ -167,6 +176,7 @@ pub(crate) fn summarize(view: &View<'_>, status: TierStatus) -> Vec<FindingSumma
             );
         }
     }
+
     let reported = findings.report(view.node, view.image);
     merge_summaries(reported.into_iter().map(FindingSummary::from))
 }
@@ -176,6 +186,7 @@ fn upload_health(view: &View<'_>, options: &TierOptions, progress: &TierProgress
     // By default this is 15 minutes, the longest timeout of a transaction.
     let lateness_max = (options.upload_delay_max / 4).max(LATENESS_MIN);
     let is_late = progress.waiting_for > options.upload_delay_max + lateness_max;
+
     match &progress.obstacle {
         Some((UploadObstacle::Bucket(_), _)) => TierHealth::BucketError,
         Some((UploadObstacle::CorruptRecords { .. }, _)) => TierHealth::CorruptRecords,

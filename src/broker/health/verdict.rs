@@ -32,6 +32,7 @@ impl HealthVerdict {
         listed.retain(|partition| {
             partition.topic == METADATA_TOPIC_NAME || may_describe(&partition.topic)
         });
+
         for finding in &mut self.findings {
             finding.hide_topics(image, may_describe);
         }
@@ -46,6 +47,7 @@ impl HealthVerdict {
             under_replicated,
             ..
         } = &self.partitions;
+
         *leaderless == 0
             && *under_replicated == 0
             && nodes.iter().all(|node| node.is_reachable)
@@ -85,6 +87,7 @@ impl<'a> NodeReports<'a> {
             unusable_replicas: BTreeSet::new(),
             broken_links: BTreeSet::new(),
         };
+
         for (&node, report) in reports {
             for claim in &report.led_groups {
                 let latest = index.leaders.entry(claim.group).or_insert((node, claim));
@@ -92,6 +95,7 @@ impl<'a> NodeReports<'a> {
                     *latest = (node, claim);
                 }
             }
+
             index
                 .unusable_replicas
                 .extend(report.unusable_replicas.iter().map(|group| (node, *group)));
@@ -99,6 +103,7 @@ impl<'a> NodeReports<'a> {
                 .broken_links
                 .extend(report.broken_links.iter().map(|link| (node, *link)));
         }
+
         index
     }
 
@@ -135,6 +140,7 @@ impl<'a> NodeReports<'a> {
         for (group, (_, report)) in &self.leaders {
             status.set_out_of_sync(*group, &report.out_of_sync);
         }
+
         status.cluster_health(self.image, |group| match self.leaders.get(&group) {
             Some((node, report)) => Leadership {
                 leader: Some(*node),

@@ -38,6 +38,7 @@ fn cluster(replicas: i32, min_isr: &str) -> TestCluster {
         peers: format!("n{n}:9292").parse().ok(),
         ..NodeRegistration::default()
     };
+
     let topic = TopicCreated {
         id: TopicId([1; 16]),
         name: "orders".into(),
@@ -49,12 +50,14 @@ fn cluster(replicas: i32, min_isr: &str) -> TestCluster {
         }],
         configs: [("min.insync.replicas".into(), min_isr.into())].into(),
     };
+
     let mut image = MetadataImage::default();
     let voters = MetadataRecord::Voters((1..=3).map(member).collect());
     let nodes = (1..=3).map(|n| MetadataRecord::Node(node(n)));
     for record in nodes.chain([voters, MetadataRecord::TopicCreated(topic)]) {
         let _ = image.apply(&record);
     }
+
     let reports = (1..=3)
         .map(|n| (NodeId(n), HealthReport::default()))
         .collect();
@@ -79,6 +82,7 @@ impl TestCluster {
             leader: Some(NodeId(1)),
             epoch: LeaderEpoch(1),
         };
+
         HealthVerdict {
             partitions: reports.cluster_health(|_| cached_leadership),
             findings: reports.link_findings(),
@@ -111,12 +115,16 @@ fn an_election_is_stalled_only_if_all_nodes_of_the_partition_have_responded() {
         NodeReports::new(&cluster.image, &ClusterStatus::default(), &cluster.reports)
             .is_election_stalled(partition)
     };
+
     let mut cluster = cluster(3, "1");
     assert!(!is_stalled(&cluster));
+
     cluster.report(1).led_groups.clear();
     assert!(is_stalled(&cluster));
+
     cluster.report(2).is_node_unusable = true;
     assert!(!is_stalled(&cluster));
+
     cluster.reports.remove(&NodeId(2));
     assert!(!is_stalled(&cluster));
 }
@@ -130,9 +138,11 @@ fn a_broken_link_between_two_other_nodes_counts_on_any_core() {
             peer_node: NodeId(3),
             peer_core: CoreId(core),
         }];
+
         let health = cluster.health();
         assert!(!health.is_healthy());
         assert!(health.findings[0].message.contains(address), "{health:?}");
+
         assert_eq!(cluster.may_stop(), [false, true, true]);
         let [obstacle] = &cluster.obstacles(1)[..] else {
             panic!("one group uses this link");
@@ -149,6 +159,7 @@ fn only_replicas_count_that_are_fit_and_keep_up_now() {
         |cluster| cluster.report(3).is_node_unusable = true,
         |cluster| drop(cluster.reports.remove(&NodeId(3))),
     ];
+
     for change in changes {
         let mut cluster = cluster(3, "1");
         change(&mut cluster);
@@ -166,6 +177,7 @@ fn the_leader_of_the_latest_epoch_is_believed() {
         has_lost_state: false,
     }];
     cluster.report(2).led_groups = vec![newer];
+
     assert_eq!(cluster.health().partitions.under_replicated, 1);
     assert_eq!(cluster.may_stop(), [true, false, false]);
 }
@@ -175,10 +187,12 @@ fn a_partition_that_its_leader_does_not_claim_is_offline() {
     let mut cluster = cluster(3, "1");
     cluster.report(1).led_groups.remove(0);
     assert_eq!(cluster.health().partitions.leaderless, 1);
+
     let mut hidden = cluster.health();
     hidden.hide_topics(&cluster.image, &|_| false);
     assert!(hidden.partitions.unhealthy_partitions.is_empty() && !hidden.is_healthy());
     assert_eq!(cluster.may_stop(), [false; 3]);
+
     // A node of an older version gets no health request, so its announcement still counts.
     cluster.reports.remove(&NodeId(1));
     assert!(cluster.health().is_healthy());
@@ -195,6 +209,7 @@ fn a_pause_is_by_design_only_while_all_other_replicas_are_in_sync() {
         let obstacles = cluster.obstacles(1);
         assert!(obstacles[0].message.contains(expected), "{obstacles:?}");
         assert!(obstacles.iter().all(|obstacle| obstacle.is_by_design));
+
         cluster.report(2).unusable_replicas = vec![ORDERS];
         assert_eq!(cluster.obstacles(1)[0].is_by_design, replicas == 1);
     }

@@ -78,6 +78,7 @@ fn frames_are_as_recorded() {
             sample
         }
     };
+
     let samples: Vec<_> = named_frames().into_iter().map(sample).collect();
     check_recorded("broker.txt", &samples);
 }
@@ -109,6 +110,7 @@ fn each_frame_has_a_sample() {
             Frame::ElectPreferred(_),
         ]
     );
+
     let findings =
         pick!(peer_responses(), PeerResponse::Health(report) => report.findings).concat();
     let severities = findings.iter().map(|finding| finding.severity);
@@ -145,6 +147,7 @@ fn each_request_has_a_sample() {
             PeerRequest::StatusLookup(_),
         ]
     );
+
     let queries =
         pick!(peer_requests(), PeerRequest::Forwarded(ForwardedRequest::Offset(_, query)) => query);
     assert_each_variant!(
@@ -159,6 +162,7 @@ fn each_request_has_a_sample() {
         ],
         never_sent: OffsetQuery::EarliestPendingUpload
     );
+
     let markers = pick!(peer_requests(), PeerRequest::Markers(markers) => markers).concat();
     let rules = markers.iter().map(|marker| marker.epoch_rule);
     assert_each_variant!(rules, [MarkerEpochRule::AtLeast, MarkerEpochRule::Above]);
@@ -171,13 +175,16 @@ fn each_coordinator_request_has_a_sample() {
     use transactions::TxnRequest::{
         AddPartitions, Describe, End, InitProducer, List, Resolve, Verify,
     };
+
     let requests = pick!(peer_requests(), PeerRequest::Transaction(_, request) => request);
     assert_each_variant!(&requests, [AddPartitions(_), Verify(_), Resolve(_)], never_sent: InitProducer(_) | End(_) | List(_) | Describe(_));
+
     let protocols = pick!(requests, AddPartitions(add) => add.protocol);
     assert_each_variant!(
         protocols,
         [TxnProtocol::Classic, TxnProtocol::EpochPerTransaction]
     );
+
     let requests = pick!(peer_requests(), PeerRequest::Share(_, request) => request);
     assert_each_variant!(
         &requests,
@@ -193,6 +200,7 @@ fn each_coordinator_request_has_a_sample() {
             shares::ShareStateRequest::Delete(_),
         ]
     );
+
     let modes = pick!(requests, shares::ShareStateRequest::Acquire(acquire) => acquire.mode);
     assert_each_variant!(
         modes,
@@ -203,6 +211,7 @@ fn each_coordinator_request_has_a_sample() {
 #[test]
 fn each_admin_request_has_a_sample() {
     use AdminRequest::*;
+
     assert_each_variant!(
         admin_requests(),
         [
@@ -226,11 +235,13 @@ fn each_admin_request_has_a_sample() {
             Envelope(..),
         ]
     );
+
     let states = pick!(admin_requests(), SetNodeState { state, .. } => state);
     assert_each_variant!(
         states,
         [NodeState::Active, NodeState::Draining, NodeState::Leaving]
     );
+
     let resources = pick!(admin_requests(), AlterConfigs { resources, .. } => resources).concat();
     assert_each_variant!(
         resources.iter().map(|(resource, _)| resource),
@@ -241,6 +252,7 @@ fn each_admin_request_has_a_sample() {
             ConfigResource::Group(_),
         ]
     );
+
     let changes = resources.iter().flat_map(|(_, changes)| changes);
     assert_each_variant!(
         changes.map(|change| change.operation),
@@ -264,6 +276,7 @@ fn each_mirror_request_has_a_sample() {
             MirrorRequest::Pair(_)
         ]
     );
+
     let roles = mirrors.iter().filter_map(|request| match request {
         MirrorRequest::Create(_, target) | MirrorRequest::Set(_, target) => Some(target.role),
         MirrorRequest::Pair(_) => None,
@@ -294,6 +307,7 @@ fn assert_contains_all<T: PartialEq + std::fmt::Debug>(
 #[test]
 fn each_policy_request_has_a_sample() {
     use PolicyRequest::*;
+
     let requests = pick!(admin_requests(), AdminRequest::Policy(request) => request);
     assert_each_variant!(
         &requests,
@@ -306,14 +320,17 @@ fn each_policy_request_has_a_sample() {
             SetEntry { .. },
         ]
     );
+
     let acls = pick!(&requests, CreateAcls(acls) => acls.clone()).concat();
     assert_contains_all(acls.iter().map(|acl| acl.resource_type), ResourceType::ALL);
     assert_contains_all(acls.iter().map(|acl| acl.pattern_type), PatternType::ALL);
     assert_contains_all(acls.iter().map(|acl| acl.operation), AclOperation::ALL);
     assert_contains_all(acls.iter().map(|acl| acl.permission), Permission::ALL);
+
     let quotas = pick!(&requests, AlterQuotas { changes, .. } => changes.clone()).concat();
     let values = quotas.iter().flat_map(|change| &change.values);
     assert_contains_all(values.map(|(kind, _)| *kind), &QuotaKind::ALL);
+
     let users = pick!(requests, AlterUsers(changes) => changes).concat();
     let set = users.iter().flat_map(|user| &user.set);
     let deleted = users.iter().flat_map(|user| user.delete.iter().copied());
@@ -326,6 +343,7 @@ fn each_policy_request_has_a_sample() {
 #[test]
 fn each_response_has_a_sample() {
     use transactions::TxnReply::{Described, Done, Listed, Partitions, Producer, Resolved};
+
     assert_each_variant!(
         peer_responses(),
         [
@@ -357,6 +375,7 @@ fn each_response_has_a_sample() {
             PeerResponse::Status(_),
         ]
     );
+
     let replies = pick!(peer_responses(), PeerResponse::Admin { reply: Ok(reply), .. } => reply);
     assert_each_variant!(
         replies,
@@ -367,6 +386,7 @@ fn each_response_has_a_sample() {
             AdminReply::Admitted { .. },
         ]
     );
+
     let replies = pick!(peer_responses(), PeerResponse::Transaction(Ok(reply)) => reply);
     assert_each_variant!(replies, [Done, Partitions(_), Resolved(_)], never_sent: Producer(_) | Listed(_) | Described(_));
 }
@@ -410,6 +430,7 @@ fn each_error_has_a_sample() {
         // These errors only go to the node's own clients.
         never_sent: Error::TopicForbidden | Error::Mirror(_)
     );
+
     let errors = pick!(peer_responses(), PeerResponse::Transaction(Err(error)) => error);
     assert_contains_all(errors.into_iter(), corelog_coordinator::Error::ALL);
 }
@@ -417,6 +438,7 @@ fn each_error_has_a_sample() {
 #[test]
 fn each_refusal_of_the_controller_has_a_sample() {
     use ResourceType::{Cluster, DelegationToken, Group, Topic, TransactionalId, User};
+
     assert_each_variant!(
         pick!(broker_errors(), Error::Cluster(refusal) => refusal.kind),
         [
@@ -453,6 +475,7 @@ fn no_bytes_end_the_process() {
         for length in 0..bytes.len() {
             drop(decode(&bytes[..length]));
         }
+
         for _ in 0..200 {
             let mut mutant = bytes.clone();
             for _ in 0..1 + random.next_u64() % 4 {

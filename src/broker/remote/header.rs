@@ -107,6 +107,7 @@ impl ResponseHeader {
             .steady_clock
             .map_or(0, |clock| clock.0.clamp(1, CLOCK_MS_MAX));
         let [extension @ .., _, _] = clock_ms.to_le_bytes();
+
         let header = RawHeader {
             kind: self.kind,
             extension,
@@ -155,6 +156,7 @@ impl RawHeader {
         };
         let (&extension, mut rest) = rest.split_first_chunk().ok_or(FrameError)?;
         let slot = rest.get_u64_le();
+
         frame.advance(HEADER_BYTES);
         Ok(Self {
             kind,

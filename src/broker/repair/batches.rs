@@ -43,11 +43,13 @@ pub(crate) fn start_repair(
     if corrupt.is_empty() {
         return;
     }
+
     if !is_otherwise_intact || restored.has_lost_state || placement.is_survivor() {
         // Forbid the repair, because the next start may be unable to detect this replica's other
         // losses.
         return cx.log.forbid_batch_repair(restored.group);
     }
+
     let has_only_learners =
         placement.is_sole_replica() && remote_voter_count(restored, cx.view.node) == 0;
     cx.state.fetching_batches.insert(restored.group);
@@ -78,6 +80,7 @@ pub(super) async fn wait_for_first_attempts(core: &impl RepairDriver, group: Gro
 pub(crate) async fn run_repair(core: &impl RepairDriver, job: &RepairBatchesJob) {
     let group = job.restored.group;
     let partition = core.repair(|cx| cx.view.label(group));
+
     let mut fetched = BTreeMap::new();
     let mut attempts = 0;
     while !core.is_stopping() && core.repair(|cx| is_still_needed(cx, job)) {
@@ -93,16 +96,19 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, job: &RepairBatchesJob)
                 }
             }
         }
+
         if fetched.len() == job.corrupt.len() {
             core.repair(|cx| restore_batches(cx, job, fetched.into_values().collect()));
             break;
         }
+
         // Wait for learners first: one may have the batches, and may not respond while this node
         // starts.
         if job.is_only_voter && (job.peer_nodes.is_empty() || attempts >= LEARNER_ATTEMPTS_MAX) {
             give_up_batches(core, job, &partition).await;
             break;
         }
+
         attempts += 1;
         if attempts == REPAIR_ATTEMPTS_MAX {
             tracing::warn!(
@@ -114,6 +120,7 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, job: &RepairBatchesJob)
         }
         core.rt().sleep(RETRY_DELAY).await;
     }
+
     core.repair(|cx| cx.state.fetching_batches.remove(&group));
 }
 
@@ -155,6 +162,7 @@ async fn fetch_batch(
         if core.is_stopping() {
             return BatchFetchOutcome::NoResponse;
         }
+
         let from = batch.offsets.start;
         let skip = data.len() as u64;
         let bytes = u32::try_from(batch.bytes - skip).unwrap_or(u32::MAX);
@@ -171,6 +179,7 @@ async fn fetch_batch(
             _ => return BatchFetchOutcome::Missing,
         }
     }
+
     batch
         .verified_entry(data.freeze())
         .map_or(BatchFetchOutcome::Missing, BatchFetchOutcome::Valid)
@@ -183,12 +192,14 @@ fn restore_batches(cx: &mut RepairContext<'_>, job: &RepairBatchesJob, entries: 
     if !awaits_repair(cx, restored.group) || !cx.log.restore_batches(restored.group, &entries) {
         return;
     }
+
     let partition = cx.view.label(restored.group);
     for range in std::mem::take(&mut restored.corruption) {
         let from = range.base_offset;
         let end = range.next_offset;
         tracing::info!(partition, "offsets {from} to {end} are repaired");
     }
+
     restored.entries.extend(entries);
     restored.entries.cold_sort_by_key(|entry| entry.index);
     cx.events
@@ -221,6 +232,7 @@ async fn give_up_batches(core: &impl RepairDriver, job: &RepairBatchesJob, parti
             "partition takes no writes: the end of a transaction may be lost"
         );
     };
+
     let mut has_warned = false;
     while let Err(error) = core.log().give_up_batches(group, checkpoint.clone()).await {
         if core.is_stopping() || !core.repair(|cx| is_still_needed(cx, job)) {
@@ -231,11 +243,13 @@ async fn give_up_batches(core: &impl RepairDriver, job: &RepairBatchesJob, parti
         }
         core.rt().sleep(RETRY_DELAY).await;
     }
+
     restored.settled = last;
     restored.checkpoint = Some(checkpoint);
     restored.hard_state.commit = restored.hard_state.commit.max(last.index);
     restored.entries.retain(|entry| entry.index > last.index);
     restored.corruption.clear();
+
     core.repair(|cx| {
         if awaits_repair(cx, group) {
             tracing::info!(

@@ -76,6 +76,7 @@ pub(crate) fn has_remote_voters(view: &View<'_>, group: GroupId) -> bool {
 pub(crate) fn start_repair(cx: &mut RepairContext<'_>, group: GroupId, range: Range<Offset>) {
     let is_new = !cx.state.corrupt_ranges.contains_key(&group);
     let ranges = cx.state.corrupt_ranges.entry(group).or_default();
+
     let log = cx.log;
     let segment_end = log.segment_end(group, range.start);
     // The repair of a range covers the rest of its segment.
@@ -86,6 +87,7 @@ pub(crate) fn start_repair(cx: &mut RepairContext<'_>, group: GroupId, range: Ra
     if !is_covered && ranges.len() < CORRUPT_RANGES_MAX {
         ranges.push(range);
     }
+
     if is_new {
         cx.effects.jobs.push(Job::RepairBlocks(group));
     }
@@ -97,6 +99,7 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
     let mut logged_offset = None;
     let mut failures = 0_u32;
     let mut permanent_failures = 0;
+
     while let Some(range) = core.repair(|cx| next_corrupt_range(cx, group)) {
         let partition = core.repair(|cx| cx.view.label(group));
         let from = range.start;
@@ -108,12 +111,14 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
                 "offsets {from} to {end} are corrupt on disk: they are fetched from the other replicas"
             );
         }
+
         // Combining takes many reads, so only a few attempts do it.
         let may_combine = (failures % COMBINE_PERIOD_ATTEMPTS).is_power_of_two();
         match repair_range(core, group, &range, may_combine).await {
             Ok(()) => {
                 failures = 0;
                 permanent_failures = 0;
+
                 // The rest of the segment is intact now, too.
                 let repaired = from..core.log().segment_end(group, from);
                 core.repair(|cx| remove_repaired_ranges(cx, group, &repaired));
@@ -129,6 +134,7 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
                 if failures == 1 {
                     tracing::warn!(partition, "offsets {from} to {end} stay corrupt: {reason}");
                 }
+
                 if failures >= REPAIR_ATTEMPTS_MAX {
                     core.repair(|cx| {
                         let in_sync = in_sync_voters(&cx.view, group);
@@ -142,6 +148,7 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
                         }
                     });
                 }
+
                 core.rt().sleep(RETRY_DELAY).await;
             }
         }
@@ -160,11 +167,13 @@ fn next_corrupt_range(cx: &mut RepairContext<'_>, group: GroupId) -> Option<Rang
     if range.is_none() {
         cx.state.corrupt_ranges.remove(&group);
     }
+
     // Report this every time, because the group's engine may have been replaced.
     let is_corrupt = range.is_some();
     cx.effects
         .consensus_inputs
         .push(ConsensusInput::Corrupt { group, is_corrupt });
+
     range
 }
 
@@ -195,6 +204,7 @@ async fn repair_range(
             }
         }
     }
+
     // The files of aborted transactions can only be checked, not fetched: each replica divides them
     // in its own way.
     let rest = range.start..core.log().segment_end(group, range.start);
@@ -218,6 +228,7 @@ async fn fill_hole(
         skip: hole.skip_bytes,
         bytes: hole.bytes,
     };
+
     let nodes = core.repair(|cx| source_nodes(&cx.view, group));
     let mut differing_count = 0;
     let mut refusing_nodes = Vec::new();
@@ -225,6 +236,7 @@ async fn fill_hole(
         if core.is_stopping() {
             return Err(failure);
         }
+
         let bytes = match fetch_bytes(core, node, group, part).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
@@ -234,6 +246,7 @@ async fn fill_hole(
                 continue;
             }
         };
+
         match core.log().repair_hole(hole.clone(), bytes).await {
             Ok(()) => return Ok(()),
             Err(error) if error.kind == ErrorKind::Corrupt => {
@@ -243,6 +256,7 @@ async fn fill_hole(
             Err(error) => return Err(error.into()),
         }
     }
+
     if may_combine
         && !refusing_nodes.is_empty()
         && let Some(bytes) = combine_from_replicas(core, group, &hole, &refusing_nodes).await
@@ -252,6 +266,7 @@ async fn fill_hole(
             repaired => return Ok(repaired?),
         }
     }
+
     failure.is_permanent = differing_count > 0 && differing_count == nodes.len();
     Err(failure)
 }
@@ -270,6 +285,7 @@ async fn combine_from_replicas(
     let from = hole.offsets.start;
     let mut assembled = Vec::new();
     let mut pending = vec![(hole.skip_bytes, hole.bytes)];
+
     while let Some((skip, bytes)) = pending.pop() {
         let is_complete = |piece: &Bytes| piece.len() == bytes as usize;
         let local = core.log().read_for_repair(group, from, skip, bytes).await;
@@ -287,6 +303,7 @@ async fn combine_from_replicas(
                 piece = Some(response?).filter(is_complete);
             }
         }
+
         let half = bytes / 2;
         match piece {
             Some(piece) => assembled.extend_from_slice(&piece),
@@ -295,6 +312,7 @@ async fn combine_from_replicas(
             None => pending.extend([(skip + u64::from(half), bytes - half), (skip, half)]),
         }
     }
+
     Some(assembled.into())
 }
 
@@ -307,6 +325,7 @@ fn source_nodes(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
         .map(|configuration| configuration.members());
     let nodes = members.into_iter().flatten().map(|member| member.node);
     let mut nodes: Vec<NodeId> = nodes.filter(|node| *node != view.node).collect();
+
     let leader = view.leadership(group).leader;
     nodes.cold_sort_by_key(|node| Some(*node) != leader);
     nodes
@@ -358,6 +377,7 @@ fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<RaftMember> {
     let mut voters: Vec<RaftMember> = voters.collect();
     let nodes: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
     let missing = view.status.missing_replicas(group, &nodes);
+
     voters.retain(|voter| {
         voter.node != view.node && missing.iter().all(|lagging| lagging.node != voter.node)
     });
@@ -389,6 +409,7 @@ fn rebuild_input(
 ) -> Option<ConsensusInput> {
     let configuration = view.consensus.configuration(group)?;
     let leader = view.leadership(group).leader?;
+
     let is_safe = leader != view.node
         && configuration.has_quorum(|voter| in_sync.contains(voter))
         && !configuration.is_joint()

@@ -27,6 +27,7 @@ fn entry(index: u64) -> LogEntry {
     builder
         .push(TimestampMs(1), None, Some(&value), &[])
         .unwrap();
+
     LogEntry {
         index: LogIndex(index),
         term: Term(1),
@@ -42,16 +43,19 @@ fn entry(index: u64) -> LogEntry {
 async fn corrupt_replica(bench: &CoreFixture) -> (GroupId, Bytes) {
     let group = bench.create_replicated("t").1.group;
     let core = &bench.core;
+
     let config = GroupConfig {
         segment_bytes_max: 1 << 20,
         ..GroupConfig::default()
     };
     core.log.configure(group, config);
+
     let entries = (1..=ENTRIES).map(entry).collect();
     core.log.append(group, entries, None).unwrap();
     core.rt.sleep(Duration::from_secs(1)).await;
     core.log.commit(group, LogIndex(ENTRIES));
     core.rt.sleep(Duration::from_secs(1)).await;
+
     let original = core.rt.host().disk(|disk| {
         let is_first = |path: &PathBuf| path.ends_with("00000000000000000000.log");
         let mut files = disk.files().into_iter().map(|(path, _)| path);
@@ -60,6 +64,7 @@ async fn corrupt_replica(bench: &CoreFixture) -> (GroupId, Bytes) {
         disk.flip_bits(&path, 70_000, 1);
         original
     });
+
     (group, Bytes::from(original).slice(1 << 16..2 << 16))
 }
 
@@ -78,11 +83,13 @@ fn check_responses(respond: fn(NodeId) -> Option<PeerResponse>, is_given_up: boo
         let (group, _) = corrupt_replica(&bench).await;
         let core = &bench.core;
         follow_node_2(&bench, group);
+
         core.repair(|cx| start_repair(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
             core.rt.sleep(Duration::from_millis(100)).await;
             bench.respond_by_node(respond);
         }
+
         let is_recovering = core.view(|view| view.conditions.get(group).is_recovering());
         assert_eq!(is_recovering, is_given_up);
     });
@@ -98,6 +105,7 @@ fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
     check(3, |bench| async move {
         let (group, _) = corrupt_replica(&bench).await;
         let core = &bench.core;
+
         // The batch at offset 2 is corrupt on this node, and the next batch on the other nodes.
         let respond = |_, request: &PeerRequest| {
             let PeerRequest::Segment(_, SegmentRequest::Records { from, skip, bytes }) = *request
@@ -110,6 +118,7 @@ fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
             let piece = piece.map(|piece| SegmentResponse::Data(Bytes::copy_from_slice(piece)));
             Some(PeerResponse::Segment(piece.ok_or(Error::TimedOut)))
         };
+
         follow_node_2(&bench, group);
         let holes = async || {
             core.log
@@ -119,6 +128,7 @@ fn a_chunk_with_another_corrupt_batch_on_each_replica_is_repaired() {
                 .len()
         };
         assert_eq!(holes().await, 1);
+
         core.repair(|cx| start_repair(cx, group, Offset(3)..Offset(4)));
         for _ in 0..600 {
             core.rt.sleep(Duration::from_millis(10)).await;
@@ -147,11 +157,13 @@ fn lose_aborted_list(bench: &CoreFixture, group: GroupId) {
         base_sequence: 0,
     });
     builder.push(TimestampMs(1), None, None, &[]).unwrap();
+
     let marker = EndMarker {
         committed: false,
         coordinator_epoch: 0,
     };
     let batches = [builder.finish(), marker.to_batch(id, epoch, TimestampMs(1))];
+
     let entries = (1..).zip(batches).map(|(index, mut batch)| {
         let plain = entry(index);
         stamp(&mut batch, plain.base_offset, LeaderEpoch(1));
@@ -159,6 +171,7 @@ fn lose_aborted_list(bench: &CoreFixture, group: GroupId) {
         LogEntry { data, ..plain }
     });
     let entries: Vec<LogEntry> = entries.collect();
+
     let first = Offset(0);
     let last = Offset(1);
     bench.core.run(|shard, effects| {
@@ -182,8 +195,10 @@ fn a_replica_that_has_lost_a_list_of_aborted_transactions_is_rebuilt() {
         let core = &bench.core;
         lose_aborted_list(&bench, group);
         follow_node_2(&bench, group);
+
         core.repair(|cx| start_repair(cx, group, Offset(0)..Offset(2)));
         core.rt.sleep(2 * REPAIR_ATTEMPTS_MAX * RETRY_DELAY).await;
+
         let condition = core.view(|view| view.conditions.get(group));
         assert!(condition.is_recovering(), "{condition:?}");
     });
@@ -197,14 +212,17 @@ fn a_failed_flush_of_repaired_bytes_does_not_stop_the_core() {
         let log = &bench.core.log;
         let set_flush_errors =
             |rt: &Runtime, ppm| rt.host().disk(|disk| disk.faults.flush_errors_ppm = ppm);
+
         let holes = log
             .find_holes(group, Offset(0)..Offset(ENTRIES as i64))
             .await;
         let [hole] = <[SegmentHole; 1]>::try_from(holes.unwrap()).unwrap();
+
         set_flush_errors(&bench.core.rt, 1_000_000);
         let repaired = log.repair_hole(hole.clone(), original.clone()).await;
         set_flush_errors(&bench.core.rt, 0);
         assert_eq!(repaired.unwrap_err().kind, ErrorKind::Io);
+
         log.repair_hole(hole, original).await.unwrap();
         log.append(group, vec![entry(ENTRIES + 1)], None).unwrap();
     });

@@ -26,9 +26,11 @@ pub(crate) fn reconfigure(
     if !placement.is_survivor() {
         return None;
     }
+
     let group = placement.group;
     let survivor = placement.local_member;
     replica.assignment.replica_id = survivor.id;
+
     // Ids are assigned in ascending order, so a configuration with only lower ids is older than
     // this recovery.
     env.log.backdate_members(group, |encoded| {
@@ -46,6 +48,7 @@ pub(crate) fn reconfigure(
     // Ignore a failure: a mark that stays only keeps this log for longer, once it is set aside.
     env.rt
         .spawn(async move { drop(log.unmark_forked(key.topic, key.partition).await) });
+
     let last_term = Term(u64::try_from(last_epoch.0).unwrap_or(0));
     let term = recovery_term(env.rt.wall(), last_term);
     Some(ConsensusInput::ForceConfiguration {
@@ -85,6 +88,7 @@ fn describe_replica(view: &View<'_>, log: &Log, group: GroupId) -> Option<Remain
     let replica = view.replicas.get(&group)?;
     replica.check_health().ok()?;
     let stats = log.group_stats(group)?;
+
     Some(RemainingReplica {
         replica: RaftMember {
             node: view.node,

@@ -39,18 +39,21 @@ pub(crate) async fn remove_replica_files(core: &impl RepairDriver, job: RemoveRe
     let RemoveReplicaJob { group, key } = job;
     let PartitionKey { topic, partition } = key;
     let log = core.log();
+
     let mut last_warning = String::new();
     loop {
         // A topic that a fork has created is not in the image either, but its log must be kept.
         let is_deleted = core.repair(|cx| cx.view.image.topic(topic).is_none())
             && (core.is_topic_deleted(topic)
                 || matches!(log.is_forked(topic, partition).await, Ok(false)));
+
         // Try to confirm the log first. That needs no disk space, which matters on a full disk that
         // is being drained.
         let confirmed = match log.log_end(group) {
             Some(end) if !is_deleted && is_confirmed_by_quorum(core, key, end).await => Some(end),
             _ => None,
         };
+
         let outcome = if is_deleted {
             log.remove_group(group, topic, partition).await
         } else {
@@ -60,18 +63,21 @@ pub(crate) async fn remove_replica_files(core: &impl RepairDriver, job: RemoveRe
         let Err(error) = outcome else {
             break;
         };
+
         let message = error.to_string();
         if message != last_warning {
             let partition = core.repair(|cx| partition_label(cx.view.image, key));
             tracing::warn!(partition, "remove a partition's files: {message}");
             last_warning = message;
         }
+
         // The next start removes the files.
         if core.is_stopping() {
             return;
         }
         core.rt().sleep(POLL_INTERVAL).await;
     }
+
     core.repair(|cx| cx.events.push(RepairEvent::FilesRemoved(group, key)));
 }
 
@@ -90,6 +96,7 @@ pub(crate) async fn wait_for_partition_dir(
         }
         core.rt().sleep(POLL_INTERVAL).await;
     }
+
     core.repair(|cx| cx.events.push(RepairEvent::FilesRemoved(group, key)));
 }
 
@@ -110,6 +117,7 @@ fn confirming_nodes(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<
             (partition.group, replicas.unwrap_or_default())
         }
     };
+
     Some((group, members.iter().map(|member| member.node).collect()))
 }
 
@@ -122,6 +130,7 @@ async fn is_confirmed_by_quorum(core: &impl RepairDriver, key: PartitionKey, end
     let Some((group, nodes)) = core.repair(|cx| confirming_nodes(&cx.view, key)) else {
         return false;
     };
+
     let mut confirmations = 0;
     for node in &nodes {
         let report = core
@@ -134,6 +143,7 @@ async fn is_confirmed_by_quorum(core: &impl RepairDriver, key: PartitionKey, end
             return !is_only_replica || passes_scrub(core, *node, group).await;
         }
     }
+
     false
 }
 
@@ -148,11 +158,13 @@ async fn passes_scrub(core: &impl RepairDriver, node: NodeId, group: GroupId) ->
         if report.is_scrubbed {
             return !report.is_corrupt;
         }
+
         if core.rt().now() >= deadline || core.is_stopping() {
             break;
         }
         core.rt().sleep(SCRUB_POLL_INTERVAL).await;
     }
+
     false
 }
 
@@ -177,6 +189,7 @@ pub(crate) async fn sweep(core: &impl RepairDriver) {
         }
         core.rt().sleep(SWEEP_INTERVAL_MAX).await;
     };
+
     let mut new_topics: Vec<TopicId> = kept_logs.iter().map(|kept| kept.topic).collect();
     let mut pause = POLL_INTERVAL;
     let mut due = core.rt().now();
@@ -187,6 +200,7 @@ pub(crate) async fn sweep(core: &impl RepairDriver) {
             pause = POLL_INTERVAL;
             due = core.rt().now();
         }
+
         if !sweeper.topics.is_empty() && core.rt().now() >= due {
             let Some(_pass) = core.gate().enter() else {
                 return;
@@ -195,6 +209,7 @@ pub(crate) async fn sweep(core: &impl RepairDriver) {
             due = core.rt().now() + pause;
             pause = SWEEP_INTERVAL_MAX.min(pause * 2);
         }
+
         core.rt().sleep(POLL_INTERVAL).await;
     }
 }
@@ -207,6 +222,7 @@ impl KeptLogSweeper {
         for (topic, was_known) in std::mem::take(&mut self.topics) {
             let is_known = core.repair(|cx| cx.view.image.topic(topic).is_some());
             let is_deleted = core.is_topic_deleted(topic) || was_known && !is_known;
+
             let listed = core.log().kept_logs(Some(topic)).await;
             let mut must_revisit = listed.is_err();
             for kept in listed.unwrap_or_default() {
@@ -215,10 +231,12 @@ impl KeptLogSweeper {
                     must_revisit = true;
                 }
             }
+
             if must_revisit {
                 self.topics.insert(topic, was_known || is_known);
             }
         }
+
         core.repair(|cx| {
             for subject in std::mem::take(&mut self.reported) {
                 cx.findings.clear(KEPT_LOG, subject);

@@ -82,6 +82,7 @@ impl LeaderlessPartition {
             let most_recent = Reverse((remaining.last_entry, report.has_state));
             (is_empty, report.is_corrupt, most_recent)
         });
+
         for (rank, (remaining, report)) in responses.into_iter().enumerate() {
             if !report.has_state || report.is_corrupt && rank > 0 {
                 self.lost_nodes.push(remaining.replica.node);
@@ -90,6 +91,7 @@ impl LeaderlessPartition {
                 .extend(report.has_state.then_some(remaining.replica.id));
             self.replicas.push(remaining);
         }
+
         self.lost_nodes.sort_unstable();
     }
 }
@@ -154,6 +156,7 @@ mod tests {
             let survivor = partition.survivor().map(|chosen| chosen.replica.id);
             assert_eq!(survivor, expected, "{replicas:?}, {silent:?}");
         };
+
         check(&[1], &[], Some(1));
         check(&[1], &[2], None);
         check(&[1, 2], &[], None);
@@ -169,11 +172,13 @@ mod tests {
         replicas[0].last_entry.1 = LogIndex(11);
         replicas[1].configuration.outgoing_voters = vec![member(1)];
         replicas[2].is_complete = false;
+
         let partition = LeaderlessPartition {
             replicas,
             ids_with_state: vec![2, 3],
             ..LeaderlessPartition::default()
         };
+
         assert_eq!(
             partition.survivor().map(|remaining| remaining.replica.id),
             Some(3)
@@ -186,11 +191,13 @@ mod tests {
         replicas[0].last_entry.1 = LogIndex(11);
         replicas[0].configuration.voters = vec![member(1)];
         replicas[2].is_complete = false;
+
         let partition = LeaderlessPartition {
             replicas,
             ids_with_state: vec![2, 3],
             ..LeaderlessPartition::default()
         };
+
         assert_eq!(
             partition.survivor().map(|chosen| chosen.replica.id),
             Some(2)
@@ -214,8 +221,10 @@ mod tests {
             };
             (remaining, report)
         };
+
         let mut partition = LeaderlessPartition::default();
         partition.rank_replicas(replicas.iter().map(response).collect());
+
         assert_eq!(
             partition.survivor().map(|remaining| remaining.replica.id),
             chosen

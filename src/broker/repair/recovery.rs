@@ -85,6 +85,7 @@ impl RecoverableNode {
         Box::pin(async move {
             let peeked = Log::open_read_only(rt.clone(), options, journals).await;
             let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
+
             let metadata = groups
                 .iter()
                 .find(|restored| restored.group == GroupId::METADATA);
@@ -93,6 +94,7 @@ impl RecoverableNode {
                 .is_forked(TopicId::METADATA, PartitionIndex(0))
                 .await
                 .map_err(|error| error.to_string())?;
+
             let entries = groups.iter().flat_map(|restored| &restored.entries);
             let unsettled_bytes = entries.map(|entry| entry.data.len() as u64).sum();
             let without_data = |mut restored: RestoredGroup| {
@@ -104,6 +106,7 @@ impl RecoverableNode {
                     .for_each(|last| last.data.clear());
                 (restored.group, restored)
             };
+
             Ok(Self {
                 node,
                 image,
@@ -220,13 +223,16 @@ impl RecoverableNode {
                         .collect_tree(),
                     now: rt.wall(),
                 };
+
                 let log =
                     Log::open(rt.clone(), options.clone(), share, Box::new(checkpoints)).await;
                 logs.push(log.map_err(|error| error.to_string())?);
             }
+
             let written = self
                 .write_recovery_entries(&logs, cluster, local_member, rt.wall())
                 .await;
+
             // Close the logs even if the write has failed.
             for log in &logs {
                 log.close().await.map_err(|error| error.to_string())?;
@@ -251,6 +257,7 @@ impl RecoverableNode {
         let epochs = configurations
             .filter_map(|(_, members)| Some(Configuration::from_entry_data(members)?.epoch));
         let replica_of = |group| Some(self.groups.get(&group)?.replica).filter(|id| *id != 0);
+
         let metadata = self.image.single_node_snapshot(
             cluster,
             local_member,
@@ -271,6 +278,7 @@ impl RecoverableNode {
             epoch: image.members_epoch(),
         };
         writer.set_unknown_aside(&image).await?;
+
         let mut intact_groups = Vec::new();
         for topic in image.topics() {
             for partition in topic.partitions() {
@@ -289,6 +297,7 @@ impl RecoverableNode {
             }
         }
         writer.flush_and_settle(&intact_groups).await?;
+
         // Write the metadata last, so that a repeated recovery starts from the same image as this
         // one.
         let log = writer.log(GroupId::METADATA);
@@ -315,6 +324,7 @@ async fn replay_metadata(
     };
     let restored = restored.filter(|restored| restored.corruption.is_empty());
     let restored = restored.ok_or_else(lost_message)?;
+
     let mut image = MetadataImage::default();
     let mut deleted = DeletedTopics::default();
     let end = restored.last().index.next();
@@ -325,11 +335,13 @@ async fn replay_metadata(
             EntryRead::Ready(entries) => entries,
             EntryRead::Disk(plan) => plan.run(log).await.map_err(|error| error.to_string())?,
         };
+
         next = entries.last().ok_or_else(lost_message)?.index.next();
         for entry in &entries {
             apply_entry(&mut image, &mut deleted, entry)?;
         }
     }
+
     // The log may be empty, because it was being rebuilt and had received nothing from the leader
     // yet.
     image.cluster_id().ok_or_else(lost_message)?;
@@ -413,6 +425,7 @@ impl RecoveryWriter<'_> {
     ) -> Result<(), corelog_log::Error> {
         let restored = self.groups.get(&group);
         let last = restored.map_or(LogPosition::default(), RestoredGroup::last);
+
         let members_entry = LogEntry {
             index: last.index.next(),
             term: self.term,
@@ -429,12 +442,14 @@ impl RecoveryWriter<'_> {
             ..members_entry.clone()
         });
         let entries: Vec<LogEntry> = [members_entry].into_iter().chain(metadata_entry).collect();
+
         let last_index = last.index.0 + entries.len() as u64;
         let hard_state = HardState {
             term: self.term,
             vote: 0,
             commit: LogIndex(last_index),
         };
+
         let log = self.log(group);
         log.backdate_members(group, |_| true);
         log.set_members(group, Some((entries[0].index, entries[0].data.clone())));
@@ -453,6 +468,7 @@ impl RecoveryWriter<'_> {
                 ));
             }
         }
+
         for group in groups {
             self.log(*group).settle_all(*group).await?;
         }

@@ -48,19 +48,23 @@ fn the_settled_checkpoint_lists_aborted_transactions() {
     batch.producer(producer);
     batch.transactional();
     batch.push(NOW, None, None, &[]).unwrap();
+
     let marker = EndMarker {
         committed: false,
         coordinator_epoch: 3,
     };
     let marker = marker.to_batch(producer.id, producer.epoch, NOW);
+
     let mut restored = empty_group();
     restored.entries = vec![entry(1, batch.finish()), entry(2, marker)];
     let checkpoints = RecoveryCheckpoints {
         groups: BTreeMap::from([(GROUP, with_all_committed(&restored))]),
         now: NOW,
     };
+
     let checkpoint = checkpoints.checkpoint(GROUP).unwrap();
     assert_eq!(checkpoint.index, LogIndex(2));
+
     let producers = ProducerStates::restore(&checkpoint.data, NOW).unwrap();
     let records = Partition::restore(Offset(0), Offset(2), LeaderEpochCache::default(), producers);
     let aborted = records.aborted_transactions(Offset(0), Offset(2));
@@ -78,6 +82,7 @@ fn a_replica_that_a_corrupt_journal_may_have_had_is_not_just_missing() {
         }],
         moving: None,
     };
+
     let mut image = MetadataImage::default();
     let _ = image.apply(&MetadataRecord::TopicCreated(TopicCreated {
         id: TopicId([1; 16]),
@@ -85,6 +90,7 @@ fn a_replica_that_a_corrupt_journal_may_have_had_is_not_just_missing() {
         partitions: vec![partition_on(1, 1), partition_on(2, 2)],
         configs: BTreeMap::new(),
     }));
+
     let mut recoverable = RecoverableNode {
         node: NodeId(1),
         image,
@@ -100,7 +106,9 @@ fn a_replica_that_a_corrupt_journal_may_have_had_is_not_just_missing() {
             .map(|partition| partition.is_corrupt)
             .collect::<Vec<_>>()
     };
+
     assert_eq!(corrupt_flags(&recoverable), [false, false]);
+
     recoverable.is_incomplete = true;
     assert_eq!(corrupt_flags(&recoverable), [true, false]);
 }
@@ -110,10 +118,12 @@ fn metadata_whose_rebuild_has_just_begun_is_lost() {
     let sim = Sim::new(7, SimOptions::default());
     let host = sim.add_host();
     let rt = host.runtime(CoreId(0));
+
     sim.block_on(&host, async move {
         let options = LogOptions::default();
         rt.create_dir_all(&options.dir).await.unwrap();
         let (_, log, _) = Log::open_read_only(rt, options, &[]).await.unwrap();
+
         let empty = RestoredGroup {
             group: GroupId::METADATA,
             ..empty_group()
@@ -121,6 +131,7 @@ fn metadata_whose_rebuild_has_just_begun_is_lost() {
         let message = replay_metadata(&log, Some(&empty)).await.unwrap_err();
         assert!(message.contains("lost or corrupt"), "{message}");
     });
+
     sim.shut_down();
 }
 
@@ -129,12 +140,14 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
     let sim = Sim::new(7, SimOptions::default());
     let host = sim.add_host();
     let rt = host.runtime(CoreId(0));
+
     sim.block_on(&host, async move {
         let options = LogOptions {
             disk_reserve_bytes: 0,
             ..LogOptions::default()
         };
         rt.create_dir_all(&options.dir).await.unwrap();
+
         let scan = async |before: &[JournalId], epoch| {
             let scanned = corelog_log::scan(&rt, &options.dir, before).await.unwrap();
             scanned.split_by_core(&[JournalId(1)], epoch, |_| CoreId(0))
@@ -146,6 +159,7 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
             let log = Log::open(rt.clone(), options.clone(), shares.remove(0), checkpoints);
             log.await.unwrap()
         };
+
         let log = open(scan(&[], 1).await).await;
         let topic = empty_group().topic;
         let partition = empty_group().partition;
@@ -153,12 +167,14 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
             let created = log.create_group(group, topic, partition, GroupConfig::default());
             created.unwrap();
         }
+
         let mut batch = BatchBuilder::new(Codec::None);
         batch.push(NOW, None, None, &[]).unwrap();
         let entries = vec![entry(1, batch.finish())];
         log.append(GROUP, entries, Some(empty_group().hard_state))
             .unwrap();
         assert!(log.flush().await);
+
         let local_member = RaftMember {
             node: NodeId(1),
             id: 1,
@@ -172,6 +188,7 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
             is_forked: false,
             numbering: OffsetNumbering::Jump,
         };
+
         let logs = [log];
         let written = recoverable
             .write_recovery_entries(&logs, ClusterId([6; 16]), local_member, NOW)
@@ -188,6 +205,7 @@ fn a_log_that_is_not_in_the_metadata_is_kept_and_frees_its_group_id() {
         assert_eq!(end.map(|end| end.offset), Some(Offset(1)));
         log.close().await.unwrap();
     });
+
     sim.shut_down();
 }
 
@@ -196,8 +214,10 @@ fn the_new_configuration_overrides_that_of_a_corrupt_log() {
     let mut restored = empty_group();
     restored.settled.index = LogIndex(100);
     assert_eq!(next_configuration_index(&restored), LogIndex(101));
+
     restored.members = Some((LogIndex(70), Bytes::new()));
     assert_eq!(next_configuration_index(&restored), LogIndex(101));
+
     // The entry with the configuration is itself lost.
     restored.members = Some((LogIndex(150), Bytes::new()));
     assert_eq!(next_configuration_index(&restored), LogIndex(151));

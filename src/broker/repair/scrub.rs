@@ -51,12 +51,14 @@ pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob
     let has_files = core.log().has_all_files(job.group).await;
     let is_only_replica = job.group != GroupId::METADATA
         && core.repair(|cx| !blocks::has_remote_voters(&cx.view, job.group));
+
     // No inspection verifies the journal, so an only replica must not depend on it.
     let is_stored =
         has_files && (!is_only_replica || settle_below(core, job.group, job.end.offset).await);
 
     let needs_leader = core.repair(|cx| ends_in_bucket(&cx.view, job.group, job.end));
     let is_uploaded = needs_leader && is_confirmed_by_leader(core, job.group, job.end).await;
+
     // Inspect again, because the replica may have changed during the check.
     core.repair(|cx| {
         let is_tier_intact = (is_uploaded || !ends_in_bucket(&cx.view, job.group, job.end))
@@ -77,10 +79,12 @@ pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob
 async fn settle_below(core: &impl RepairDriver, group: GroupId, end: Offset) -> bool {
     let log = core.log();
     let deadline = core.rt().now() + SETTLE_WAIT_MAX;
+
     while log.settled_end(group) < end && !is_deleted_below(core, group, end) {
         if core.rt().now() >= deadline || core.is_stopping() {
             return false;
         }
+
         log.request_settle(group);
         core.rt().sleep(POLL_INTERVAL).await;
     }
@@ -109,6 +113,7 @@ fn inspect(
     if !view.boot.is_complete() || !view.owns(group) {
         return None;
     }
+
     let epoch = configuration_epoch(cx, group);
     let is_in_consensus = epoch.is_some();
     let scrub = cx.state.scrub_status(group, epoch, view.now());
@@ -116,17 +121,20 @@ fn inspect(
         cx.state.scrubs.insert(group, ScrubStatus::Running);
         cx.effects.jobs.push(Job::Scrub(group));
     }
+
     let condition = view.conditions.get(group);
     // Consensus may have dropped a failed replica. Its log is still on disk for the next start.
     let has_log = is_in_consensus || condition.has_failed();
     let has_state =
         has_log && !condition.has_lost_state() && view.consensus.refused_leader(group).is_none();
+
     let has_scrub_failed = matches!(scrub, Some(ScrubStatus::Done { is_intact, .. }) if !is_intact);
     let stays_corrupt = view.replicas.get(&group).is_some_and(|replica| {
         let start = replica.partition().local_start();
         replica.maintenance.corrupt_above(start).is_some()
     });
     let is_corrupt = has_scrub_failed || stays_corrupt || cx.state.is_repairing(group);
+
     let is_intact = has_state && !is_corrupt && condition == ReplicaCondition::Serving;
     Some(InspectionResult {
         has_state,
@@ -144,19 +152,23 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
     let epoch = core.repair(|cx| configuration_epoch(cx, group));
     let stats = log.group_stats(group);
     let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |stats| (stats.start, stats.end));
+
     // These batches are still in memory, so the log repairs them by itself.
     drop(log.scrub_placed(group).await);
+
     let mut is_intact = true;
     while from < end && !core.is_stopping() {
         let segment_end = log.segment_end(group, from).min(end);
         is_intact &= scrub_segment(core, group, from..segment_end).await;
         from = segment_end;
     }
+
     let deadline = rt.now() + REPAIR_WAIT_MAX;
     let is_repairing = || core.repair(|cx| cx.state.is_repairing(group));
     while is_repairing() && rt.now() < deadline && !core.is_stopping() {
         rt.sleep(POLL_INTERVAL).await;
     }
+
     let finished_at = rt.now();
     core.repair(|cx| {
         if let Some(scrub) = cx.state.scrubs.get_mut(&group) {
@@ -193,6 +205,7 @@ async fn scrub_segment(core: &impl RepairDriver, group: GroupId, offsets: Range<
         core.repair(|cx| blocks::start_repair(cx, group, range));
         return true;
     }
+
     for hole in holes {
         log.report_hole(group, hole.offsets);
     }

@@ -70,6 +70,7 @@ pub(crate) async fn serve(core: &impl RepairDriver, job: ServeSegmentJob) {
     let Some(node) = job.reply_to.node else {
         unreachable!("only other nodes request segments")
     };
+
     let rt = core.rt();
     let mut turn = None;
     let mut window_slot = None;
@@ -129,6 +130,7 @@ async fn read_before_deadline(
     if rt.now() > deadline + WINDOW_GRACE_PERIOD {
         return None;
     }
+
     let _disk_turn = timeout(rt, deadline.since(rt.now()), disk_turn)
         .await
         .ok()?;
@@ -169,6 +171,7 @@ async fn read_part(
             log.read_for_repair(group, from, skip, bytes).await?
         }
     };
+
     Ok(SegmentResponse::Data(data))
 }
 
@@ -188,6 +191,7 @@ pub(super) async fn fetch(
             "the response has no list of segments".to_owned(),
         ));
     };
+
     // The leader's log start may have advanced since it sent the snapshot.
     let start = job.snapshot.start.index;
     let needed = segments.into_iter().filter(|file| file.last.index < start);
@@ -195,6 +199,7 @@ pub(super) async fn fetch(
     if needed.last().map(|file| file.last) != Some(job.last_included()) {
         return Err(InstallError::Outdated);
     }
+
     // An earlier attempt may have stopped at a segment that the leader can't read. Retention on the
     // leader may have deleted the first segments since.
     let copied_end = job.copied_segments.last().map(|file| file.last.next_offset);
@@ -204,6 +209,7 @@ pub(super) async fn fetch(
         job.copied_segments.clear();
         core.log().begin_copy(group).await?;
     }
+
     // Copy the files of aborted transactions before the segments. If one is dropped meanwhile,
     // compaction has removed its records, and so has also replaced their segments.
     for name in spill_files {
@@ -212,6 +218,7 @@ pub(super) async fn fetch(
             core.log().copy_spill_file(group, name, &data).await?;
         }
     }
+
     for file in needed.into_iter().skip(copied_count) {
         fetch_segment(core, job, file).await?;
         job.copied_segments.push(file);
@@ -231,16 +238,19 @@ async fn fetch_segment(
     if file.last == job.last_included() {
         copy.set_checkpoint(job.snapshot.state.clone());
     }
+
     let mut bytes = Bytes::new();
     loop {
         if core.log().disk_fill() > DiskFill::Free {
             return Err(corelog_log::Error::new(ErrorKind::DiskFull, "copy a segment").into());
         }
+
         // The leader reads the next piece while this one is written.
         let part = SegmentRequest::Bytes(file, copy.position() + bytes.len() as u64);
         let (next, written) = zip(request_bytes(core, job, part), copy.write(&bytes)).await;
         written?;
         bytes = next?;
+
         if bytes.is_empty() {
             return Ok(copy.finish().await?);
         }
@@ -279,6 +289,7 @@ async fn request_part(
     let wait_max = requested_at
         .since(job.started_at)
         .min(DEPOSED_SOURCE_WAIT_MAX);
+
     loop {
         let (is_needed, epoch) = core.repair(|cx| {
             let is_needed = cx.view.replicas.contains_key(&group) && !is_cancelled(&cx.view, job);
@@ -287,12 +298,14 @@ async fn request_part(
         if !is_needed || core.is_stopping() {
             return Err(InstallError::Cancelled);
         }
+
         let is_deposed = epoch > LeaderEpoch::of(job.hard_state.term);
         if is_deposed
             && (job.copied_segments.is_empty() || core.rt().now().since(requested_at) > wait_max)
         {
             return Err(InstallError::Outdated);
         }
+
         match core.fetch_part(leader, group, part, FETCH_TIMEOUT).await {
             // Another snapshot may be using the directory by now.
             Some(PeerResponse::Segment(_)) if core.repair(|cx| is_cancelled(&cx.view, job)) => {

@@ -37,6 +37,7 @@ pub(crate) async fn send(core: &impl RepairDriver, job: SendSnapshotJob) {
         group,
         follower_id: to,
     } = job;
+
     let boundary = match core.log().start_after_sealed(group).await {
         Some(boundary) => Ok(boundary),
         None => core.log().offset_at_start(group).await,
@@ -51,6 +52,7 @@ pub(crate) async fn send(core: &impl RepairDriver, job: SendSnapshotJob) {
             );
         }
     };
+
     core.repair(|cx| {
         let state = match cx.view.replicas.get(&group) {
             _ if group == GroupId::METADATA => Default::default(),
@@ -72,6 +74,7 @@ pub(crate) async fn send(core: &impl RepairDriver, job: SendSnapshotJob) {
                     configuration_entry: None,
                 },
             });
+
         // The log begins with a whole batch, and some of its records may have been deleted.
         if start.offset > next_offset {
             cx.events.push(RepairEvent::StartInsideBatch(group));
@@ -88,6 +91,7 @@ pub(crate) fn receive(cx: &mut RepairContext<'_>, job: InstallSnapshotJob) {
         partition,
         "installing a snapshot from the leader at index {index}"
     );
+
     cx.effects.jobs.push(Job::InstallSnapshot(job));
 }
 
@@ -97,17 +101,20 @@ fn detach(core: &impl RepairDriver, job: &mut InstallSnapshotJob) -> bool {
     if job.is_detached {
         return true;
     }
+
     let Some((hard_state, state_loss)) = core.detach_for_snapshot(job) else {
         return false;
     };
     job.hard_state = hard_state;
     job.state_loss = state_loss;
     job.is_detached = true;
+
     let group = job.group;
     core.repair(|cx| {
         if let Some(ranges) = cx.state.corrupt_ranges.get_mut(&group) {
             ranges.clear();
         }
+
         cx.log
             .set_lost_state(group, job.state_loss == StateLoss::Votes);
         cx.log
@@ -115,6 +122,7 @@ fn detach(core: &impl RepairDriver, job: &mut InstallSnapshotJob) -> bool {
         cx.events
             .push(RepairEvent::Suspended(group, job.state_loss));
     });
+
     true
 }
 
@@ -159,6 +167,7 @@ pub(crate) async fn install(core: &impl RepairDriver, mut job: InstallSnapshotJo
                 wait_for_disk(core, &job).await;
             }
         }
+
         core.sleep_unless_stopping(pause).await;
         pause = RETRY_DELAY_MAX.min(pause * 2);
     }
@@ -188,6 +197,7 @@ async fn replace_log(
     if start.offset < next_offset {
         segments::fetch(core, job).await?;
     }
+
     if core.repair(|cx| is_cancelled(&cx.view, job)) {
         return Err(InstallError::Cancelled);
     }
@@ -197,6 +207,7 @@ async fn replace_log(
             "the copied segments do not match the snapshot".to_owned(),
         ));
     }
+
     if !detach(core, job) {
         return Err(InstallError::Outdated);
     }
@@ -205,6 +216,7 @@ async fn replace_log(
         .log()
         .install_snapshot(group, start, next_offset, job.hard_state, state)
         .await;
+
     // Even a failed install consumes the copied segments.
     job.copied_segments.clear();
     installed.map_err(|error| match error.kind {

@@ -71,6 +71,7 @@ impl RepairState {
             self.forget_scrub(group);
             return None;
         }
+
         Some(scrub)
     }
 }

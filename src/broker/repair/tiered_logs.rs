@@ -47,16 +47,19 @@ pub(super) fn may_fill_gap(view: &View<'_>, group: GroupId, end: LogEnd) -> bool
     let Some(state) = partition.tier_state() else {
         return false;
     };
+
     let start = partition.topic_start();
     let mut intact_end = start;
     let rows = state.patched_rows();
     while let Some(row) = corelog_tier::row_at(&rows, intact_end) {
         intact_end = row.end;
     }
+
     for lost in replica.bucket_losses() {
         if lost.offsets.end > start {
             intact_end = intact_end.min(lost.offsets.start.max(start));
         }
     }
+
     intact_end < end.offset.min(partition.local_start())
 }

@@ -51,6 +51,7 @@ impl TokenBucket {
             // An idle bucket accumulates no tokens.
             self.refilled_at = now;
         }
+
         let position = self.reserved_bytes;
         self.reserved_bytes = position.saturating_add(bytes);
         position
@@ -85,6 +86,7 @@ impl TokenBucket {
             self.refilled_at = now;
             self.pay(earned);
         }
+
         let owed = position
             .saturating_add(self.debt_bytes)
             .saturating_sub(self.paid_bytes);

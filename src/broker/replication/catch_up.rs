@@ -18,6 +18,7 @@ use crate::step::job::CatchUpJob;
 /// passes them to consensus.
 pub(crate) async fn run(core: &impl ReplicationDriver, job: CatchUpJob) {
     let group = job.group;
+
     // A follower without any entry is better sent the sealed segments as files.
     if job.from == LogIndex(1) && core.log().start_after_sealed(group).await.is_some() {
         core.step_replication(|cx| {
@@ -33,12 +34,15 @@ pub(crate) async fn run(core: &impl ReplicationDriver, job: CatchUpJob) {
     if waiting_follower(core, &job).is_some_and(is_throttled) {
         ticket = Some(throttle::acquire_ticket(core, group, job.bytes_max.into()).await);
     }
+
     // Check again, because the throttle may have delayed this task for long.
     let Some(node) = waiting_follower(core, &job) else {
         return deliver_entries(core, &job, Vec::new());
     };
+
     let mut reservation = window_reservation::reserve(core, group, node, job.bytes_max).await;
     let entries = read_entries(core, &job, node, &reservation).await;
+
     let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
     if let Some(ticket) = &mut ticket {
         ticket.record_sent(bytes);
@@ -47,6 +51,7 @@ pub(crate) async fn run(core: &impl ReplicationDriver, job: CatchUpJob) {
         let payload = RepairPayload::Entries(job.from..last.index.next());
         reservation.wait_to_send(payload, bytes).await;
     }
+
     deliver_entries(core, &job, entries);
     reservation.release();
 }
@@ -60,6 +65,7 @@ fn waiting_follower(core: &impl ReplicationDriver, job: &CatchUpJob) -> Option<N
     if core.is_stopping() {
         return None;
     }
+
     core.step_replication(|cx| {
         let nodes = cx.view.consensus.nodes_waiting_for(job.group, job.from);
         if nodes.len() < 2 {
@@ -89,10 +95,12 @@ async fn read_entries<D: ReplicationDriver>(
     if waiting_follower(core, job).is_none() {
         return Vec::new();
     }
+
     let log = core.log();
     let group = job.group;
     let from = job.from;
     let last = log.last_position(group).map_or(from, |last| last.index);
+
     match log.read_entries(group, from, last.next(), reservation.bytes_max()) {
         Ok(EntryRead::Ready(entries)) => entries,
         Ok(EntryRead::Disk(mut plan)) => {

@@ -42,11 +42,13 @@ pub(crate) fn admit(
         if group != GroupId::METADATA && !log.admits_follower_append(group, previous_index) {
             message.drop_entries();
         }
+
         // A follower with a full disk is sent only what a quorum needs. A long catch-up must still
         // leave disk space for settling.
         if message.is_committed() {
             message.limit_batches(log.bytes_until_low());
         }
     }
+
     Some(ConsensusInput::Peer(message))
 }

@@ -40,6 +40,7 @@ fn unusable_sole_replicas(view: &View<'_>, now: TimestampMs) -> IsrUpdates {
         .all_out_of_sync()
         .map(|(group, _)| (group, Vec::new()));
     let mut updates: BTreeMap<GroupId, Vec<OutOfSyncReplica>> = cleared.collect_tree();
+
     for (group, condition) in view.conditions.not_serving() {
         if condition == ReplicaCondition::ReadOnly || condition.has_failed() {
             let behind = OutOfSyncReplica {
@@ -98,6 +99,7 @@ fn lagging_followers(
 ) -> impl Iterator<Item = OutOfSyncReplica> {
     let lag_max = view.image.broker_settings().replica_lag_time_max;
     let monotonic_now = view.now();
+
     let statuses_within = |lag_max| view.consensus.voter_statuses(group, monotonic_now, lag_max);
     let mut statuses = statuses_within(lag_max);
     if statuses.iter().any(|status| status.is_corrupt) {
@@ -105,6 +107,7 @@ fn lagging_followers(
         // decides by it whether it may be rebuilt.
         statuses = statuses_within(lag_max.min(SUCCESSOR_LAG_MAX));
     }
+
     statuses.into_iter().filter_map(move |status| {
         let has_lost_records = status.is_recovering;
         let impaired_since = (has_lost_records || status.is_corrupt || status.is_disk_stuck)

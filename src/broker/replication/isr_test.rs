@@ -21,10 +21,12 @@ fn assigned_replicas_are_out_of_sync_until_they_vote() {
             ..NodeRegistration::default()
         };
         let nodes = [2, 3].map(|id| MetadataRecord::Node(node(id)));
+
         harness.publish_metadata([UpdateContent::Records(
             [&nodes[..], &[grow_to_three_replicas()]].concat(),
         )]);
         harness.core.rt.sleep(Duration::from_secs(3)).await;
+
         let behind = harness
             .core
             .view(|view| view.status.out_of_sync(group).to_vec());
@@ -41,10 +43,13 @@ fn a_leader_has_time_to_notice_that_it_has_lost_its_majority() {
         let broker = Broker(harness.core.clone());
         let started_at = harness.core.rt.now();
         let deadline = started_at + Duration::from_secs(3);
+
         assert!(broker.keeps_leader_until(keys[0], deadline).await);
         assert!(harness.core.rt.now() >= deadline);
+
         // The deadline has already passed for the second partition.
         assert!(broker.keeps_leader_until(keys[1], deadline).await);
+
         let resigned = Leadership {
             leader: None,
             epoch: LeaderEpoch(1),

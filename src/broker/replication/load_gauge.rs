@@ -44,6 +44,7 @@ impl ProducerLoadGauge {
         if load.flush_p90.is_zero() {
             return ProducerLoad::Normal;
         }
+
         if !load.users.repair_in && !load.users.repair_out {
             self.score = 0;
             self.add_baseline_sample(load.flush_p90);
@@ -56,6 +57,7 @@ impl ProducerLoadGauge {
             self.score = self.score.saturating_sub(1);
             return ProducerLoad::Normal;
         }
+
         // At the highest score, yielding has not helped. So the producers or the disk have changed,
         // or this node has never run without a repair. The slow time then enters the baseline.
         self.score = SCORE_AT_SMALLEST_WINDOW.min(self.score + 1);
@@ -114,6 +116,7 @@ mod tests {
                 .filter(|load| *load == ProducerLoad::Overloaded)
                 .count()
         });
+
         assert_eq!(strained, expected);
     }
 
@@ -127,6 +130,7 @@ mod tests {
             repair_out: true,
             ..PRODUCERS_ONLY
         };
+
         check(
             [
                 (PRODUCERS_ONLY, 1_000, 100),
@@ -148,6 +152,7 @@ mod tests {
             (WITH_REPAIR, 8_000, 5),
         ];
         check(slower, [0, 27, 5]);
+
         check(
             [(WITH_REPAIR, 1_000, 100), (WITH_REPAIR, 1_600, 5)],
             [19, 5],

@@ -71,6 +71,7 @@ impl PreferredLeaderBalancer {
                 .or_default()
                 .push((group, member));
         }
+
         self.0.retain(|node, history| {
             let is_eligible = by_node.contains_key(node);
             history.eligible_since.take_if(|_| !is_eligible);
@@ -106,13 +107,16 @@ impl TransferHistory {
             self.round_size = 0;
             self.transferred.clear();
         }
+
         let since = *self.eligible_since.get_or_insert(now);
         if now < self.backoff_until || now.since(since) < IN_SYNC_TIME_MIN {
             return Vec::new();
         }
+
         self.round_size =
             (self.round_size * TRANSFERS_GROWTH_FACTOR).clamp(1, TRANSFERS_PER_ROUND_MAX);
         self.transferred_at = now;
+
         let transfers: Vec<_> = candidates.into_iter().take(self.round_size).collect();
         self.transferred
             .extend(transfers.iter().map(|(group, _)| group));
@@ -134,6 +138,7 @@ pub(super) fn transfer_candidates(view: &View<'_>) -> Vec<(GroupId, RaftMember)>
 /// and its node is active.
 fn eligible_preferred_leader(view: &View<'_>, replica: &Replica) -> Option<(GroupId, RaftMember)> {
     replica.partition().leading_epoch()?;
+
     let group = replica.assignment.group;
     let key = replica.assignment.key;
     let partition = view.image.topic(key.topic)?.partition(key.partition)?;
@@ -142,6 +147,7 @@ fn eligible_preferred_leader(view: &View<'_>, replica: &Replica) -> Option<(Grou
     if preferred.node == view.node || node.state != NodeState::Active {
         return None;
     }
+
     let statuses = view
         .consensus
         .voter_statuses(group, view.now(), SUCCESSOR_LAG_MAX);
@@ -211,6 +217,7 @@ mod tests {
         transfer_counts(&mut preferred, 1, 8, |transferred| transferred..10);
         let again = transfer_counts(&mut preferred, 20, 12, |transferred| transferred..10);
         assert_eq!(again, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 8]);
+
         // After a long time without a failure, the node's history is dropped.
         preferred.due_transfers(Monotonic(0) + Duration::from_secs(1_000), Vec::new());
         let later = transfer_counts(&mut preferred, 2_000, 5, |transferred| transferred..10);
@@ -230,6 +237,7 @@ mod tests {
                 .is_empty()
         });
         let tried: Vec<u64> = tried.filter(|second| *second > 3600).collect();
+
         assert!(tried.len() > 10, "it is still tried: {tried:?}");
         let is_long = |pair: &[u64]| pair[1] - pair[0] >= BACKOFF_MAX.as_secs();
         assert!(tried.windows(2).all(is_long), "{tried:?}");

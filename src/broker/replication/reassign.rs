@@ -25,6 +25,7 @@ impl ReassignmentReports {
         let completed = completed_reassignments(view);
         self.0
             .retain(|group, _| completed.iter().any(|(id, _)| id == group));
+
         let mut due = Vec::new();
         for (group, request) in completed {
             if self
@@ -66,6 +67,7 @@ fn has_reached_target(view: &View<'_>, group: GroupId, moving: &PartitionMove) -
     else {
         return false;
     };
+
     if view.conditions.get(group) == ReplicaCondition::ReadOnly {
         // A read-only replica has no Raft engine that could change the members. But it is the only
         // voter, so a cancelled reassignment has nothing left to do.

@@ -49,11 +49,13 @@ impl ReplicationState {
             if view.image.feature_level() >= LEVEL_OF_SAFETY_RULES {
                 self.reported_load = self.yielding.local_load();
             }
+
             self.windows.retain_waiting(|node, group| {
                 self.yielding.record_repair_sent(group);
                 throttle::may_yield(view, group, node)
             });
         }
+
         self.windows
             .update_produce_rate(view.now(), self.yielding.produced_during_repair_bytes());
         self.free_windows(view);
@@ -65,6 +67,7 @@ impl ReplicationState {
         if !key.is_background {
             return None;
         }
+
         self.yielding.record_repair_sent(group);
         let bytes = self.yielding.window_bytes_to(key.node);
         self.windows.set_yielding_limit(key, bytes);

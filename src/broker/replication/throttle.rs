@@ -121,6 +121,7 @@ pub(super) async fn acquire_ticket<D: ReplicationDriver>(
         positions,
         usage: ThrottleUsage::new(bytes),
     };
+
     ticket.wait().await;
     ticket
 }
@@ -139,6 +140,7 @@ fn applicable_rates(
     let Some((key, lagging)) = throttleable_nodes(view, group) else {
         return Vec::new();
     };
+
     let settings = view.image.topic_settings(key.topic);
     let mut rates = Vec::new();
     if let Some(rate) = view.image.broker_settings().leader_throttle_rate
@@ -151,6 +153,7 @@ fn applicable_rates(
             rate_per_core(rate, view.cores.into()),
         ));
     }
+
     for node in lagging {
         if let Some(rate) = view.image.follower_throttle_rate(node)
             && settings.throttled_followers.applies_to(key.partition, node)
@@ -159,6 +162,7 @@ fn applicable_rates(
             rates.push((ThrottleScope::Follower(node), rate_per_core(rate, cores)));
         }
     }
+
     rates
 }
 
@@ -204,6 +208,7 @@ fn throttleable_nodes(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, 
         .filter(is_behind)
         .map(|status| status.member.node)
         .collect();
+
     let configuration = view.consensus.configuration(group)?;
     let absent = statuses.iter().filter(|status| status.is_unreachable);
     let unavailable = absent
@@ -212,6 +217,7 @@ fn throttleable_nodes(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, 
     if are_needed_for_quorum(configuration, &unavailable.collect::<Vec<_>>()) {
         return None;
     }
+
     lagging.extend(configuration.learners.iter().map(|learner| learner.node));
     (!lagging.is_empty()).then_some((key, lagging))
 }
@@ -233,6 +239,7 @@ pub(super) fn sender_count(
         *counted_at = Some(now);
         *counts = count_senders(view);
     }
+
     counts.get(&node).copied().unwrap_or(1)
 }
 
@@ -250,11 +257,13 @@ fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
             senders.entry(node).or_default().insert(sender);
         }
     };
+
     for (group, lagging) in view.status.all_out_of_sync() {
         lagging
             .iter()
             .for_each(|replica| add_sender(group, replica.node));
     }
+
     for (_, partition, moving) in view.image.moves() {
         let added = moving.target.iter();
         let added = added.filter(|member| !partition.replicas.contains(member));

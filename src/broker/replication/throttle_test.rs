@@ -18,6 +18,7 @@ fn check_pieces_sent(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
     let mut pieces = 0;
     let mut now = Monotonic(7_000_000_000);
     let end = now + Duration::from_secs(seconds);
+
     loop {
         let position = bucket.reserve(now, 2_000_000);
         now = now + bucket.wait_time(now, rate, position);
@@ -30,6 +31,7 @@ fn check_pieces_sent(rate: u64, seconds: u64, expected: std::ops::Range<u64>) {
         });
         pieces += 1;
     }
+
     assert!(expected.contains(&pieces), "{pieces} at {rate} bytes/s");
 }
 
@@ -39,11 +41,13 @@ fn many_that_come_at_a_time_are_let_through_one_by_one() {
     let mut bucket = TokenBucket::default();
     let rate = 10_000_000;
     let now = Monotonic(7_000_000_000);
+
     let positions: Vec<u64> = (0..100).map(|_| bucket.reserve(now, 1_000_000)).collect();
     let waits = positions
         .iter()
         .map(|position| bucket.wait_time(now, rate, *position));
     let waits: Vec<Duration> = waits.collect();
+
     assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), 2);
     assert!(waits.is_sorted() && waits[99] > Duration::from_secs(9));
 }
@@ -67,6 +71,7 @@ fn replicas_that_a_quorum_needs_are_not_throttled() {
         };
         nodes.map(member).collect()
     };
+
     let configuration = Configuration {
         voters: voters(4..7),
         outgoing_voters: voters(1..4),
@@ -80,6 +85,7 @@ fn replicas_that_a_quorum_needs_are_not_throttled() {
             "{lagging:?}"
         );
     };
+
     check(&[5, 6], true);
     check(&[1, 3], true);
     check(&[3, 6], false);
@@ -93,6 +99,7 @@ fn a_replica_that_has_lost_its_log_catches_up() {
         let (_, spec) = harness.create_replicated("t");
         let local_core = &harness.core;
         let group = spec.group;
+
         let peer = |node: i32, loss| {
             let mut peer = Consensus::new(2, NodeId(node));
             let restored = RestoredRaftState {
@@ -108,12 +115,14 @@ fn a_replica_that_has_lost_its_log_catches_up() {
             peer.step(local_core.rt.now(), create, &mut Vec::new());
             peer
         };
+
         let mut second = peer(2, StateLoss::Nothing);
         let mut third = peer(3, StateLoss::Everything);
         for _ in 0..3_000 {
             harness.step_peers([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             local_core.rt.sleep(Duration::from_millis(1)).await;
         }
+
         let lagging = local_core.view(|view| throttleable_nodes(view, group));
         assert_eq!(lagging.map(|(_, nodes)| nodes), Some(vec![NodeId(3)]));
         let may_wait = |node| local_core.view(|view| may_throttle(view, group, NodeId(node)));
@@ -121,6 +130,7 @@ fn a_replica_that_has_lost_its_log_catches_up() {
             may_wait(3) && !may_wait(2),
             "only the lagging replica is throttled"
         );
+
         let node = NodeId(2);
         local_core.run(|_, effects| {
             effects
@@ -137,6 +147,7 @@ fn catch_up_obeys_the_leader_rate() {
     check(3, |harness| async move {
         let (_, GroupSpec { group, .. }) = harness.create_single_replica("t");
         let local_core = &harness.core;
+
         let wait = async || {
             acquire_ticket(local_core, group, 1_000)
                 .await
@@ -145,6 +156,7 @@ fn catch_up_obeys_the_leader_rate() {
             drop(acquire_ticket(local_core, group, 1_000).await);
             local_core.rt.now().since(before)
         };
+
         let limit = ConfigsChanged {
             scope: ConfigScope::AllBrokers,
             changes: [(
@@ -158,6 +170,7 @@ fn catch_up_obeys_the_leader_rate() {
         ])]);
         local_core.rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(wait().await, Duration::ZERO, "nobody catches up");
+
         harness.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         local_core.rt.sleep(Duration::from_secs(1)).await;
         let elapsed = wait().await;
@@ -173,6 +186,7 @@ fn catch_up_obeys_the_follower_rate() {
         let local_core = &harness.core;
         harness.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         local_core.rt.sleep(Duration::from_secs(2)).await;
+
         let wait = async || {
             acquire_ticket(local_core, group, 1_000)
                 .await
@@ -182,6 +196,7 @@ fn catch_up_obeys_the_follower_rate() {
             local_core.rt.now().since(before)
         };
         assert_eq!(wait().await, Duration::ZERO, "nothing limits it");
+
         let set = |scope, name: &str, value: &str| {
             let changes = [(name.to_owned(), Some(value.to_owned()))].into();
             MetadataRecord::ConfigsChanged(ConfigsChanged { scope, changes })
@@ -191,6 +206,7 @@ fn catch_up_obeys_the_follower_rate() {
         harness.publish_metadata([UpdateContent::Records(vec![limit])]);
         let elapsed = wait().await;
         assert!(elapsed > Duration::from_millis(800) && elapsed < Duration::from_secs(2));
+
         let zero_rate = set(ConfigScope::Broker(NodeId(3)), rate, "0");
         harness.publish_metadata([UpdateContent::Records(vec![zero_rate])]);
         let elapsed = wait().await;
@@ -198,6 +214,7 @@ fn catch_up_obeys_the_follower_rate() {
             elapsed < Duration::from_secs(2),
             "a rate of 0 still makes progress"
         );
+
         let replicas = "follower.replication.throttled.replicas";
         let others = set(ConfigScope::Topic(TOPIC), replicas, "0:2");
         harness.publish_metadata([UpdateContent::Records(vec![others])]);
@@ -212,6 +229,7 @@ fn batches_larger_than_a_reservation_do_not_raise_the_rate() {
         check(3, move |harness| async move {
             let (_, GroupSpec { group, .. }) = harness.create_single_replica("t");
             let local_core = &harness.core;
+
             let limit = ConfigsChanged {
                 scope: ConfigScope::Broker(NodeId(3)),
                 changes: [(
@@ -225,6 +243,7 @@ fn batches_larger_than_a_reservation_do_not_raise_the_rate() {
                 grow_to_three_replicas(),
             ])]);
             local_core.rt.sleep(Duration::from_secs(2)).await;
+
             let batches = Shared::new(0);
             for _ in 0..senders {
                 let sender = local_core.clone();
@@ -238,6 +257,7 @@ fn batches_larger_than_a_reservation_do_not_raise_the_rate() {
                     }
                 });
             }
+
             local_core.rt.sleep(Duration::from_secs(20)).await;
             let sent = batches.with(|count| *count);
             assert!(

@@ -35,6 +35,7 @@ pub(crate) async fn hand_over(core: &impl ReplicationDriver) {
     let deadline = rt.now() + HAND_OVER_TIMEOUT;
     let led_groups = core.step_replication(|cx| transferable_groups(&cx.view));
     let slice_size = SLICE_PARTITIONS_MIN.max(led_groups.len().div_ceil(SLICES_MAX));
+
     let mut has_any_moved = false;
     for groups in led_groups.chunks(slice_size) {
         let transfers = groups.iter().map(|group| (*group, None)).collect();
@@ -45,8 +46,10 @@ pub(crate) async fn hand_over(core: &impl ReplicationDriver) {
             break;
         }
     }
+
     // Give up the remaining leaderships all at once, because the listeners may close soon.
     core.step_replication(|cx| cx.effects.consensus_inputs.push(ConsensusInput::ResignAll));
+
     let deadline = rt.now() + REMAINDER_TIMEOUT;
     while has_any_moved && rt.now() < deadline && count_moved(core, &led_groups) < led_groups.len()
     {
@@ -63,6 +66,7 @@ pub(crate) async fn run(
     let groups: Vec<GroupId> = transfers.iter().map(|(group, _)| *group).collect();
     let rt = core.rt();
     let started_at = core.rt().now();
+
     core.step_replicas(&groups, |replica, _| replica.begin_transfer());
     while rt.now().since(started_at) < TRANSFER_TIMEOUT && count_moved(core, &groups) < groups.len()
     {
@@ -70,6 +74,7 @@ pub(crate) async fn run(
         rt.sleep(LEADER_POLL_INTERVAL).await;
     }
     core.step_replicas(&groups, Replica::end_transfer);
+
     count_moved(core, &groups) > 0
 }
 

@@ -103,6 +103,7 @@ impl SendWindow {
                 mean => (mean * (ROUND_TRIP_SAMPLES - 1) + self.round_trip) / ROUND_TRIP_SAMPLES,
             };
         }
+
         self.in_flight.retain(|piece| {
             let silence = now.since(piece.sent_at.max(self.last_ack_at));
             silence < ACK_SILENCE_MAX && now.since(piece.sent_at) < IN_FLIGHT_TIME_MAX
@@ -229,6 +230,7 @@ impl SendWindows {
         let window = self.by_key.entry(key).or_default();
         window.reading_bytes -= bytes;
         window.in_flight.extend(sent);
+
         window.admit_waiting(key, self.produce_rate);
     }
 
@@ -242,6 +244,7 @@ impl SendWindows {
         self.by_key.retain(|key, window| {
             window.remove_finished(now, &is_in_flight);
             window.admit_waiting(*key, self.produce_rate);
+
             // Keep a yielding window between an acknowledgement and the next read, or its pace
             // would be lost.
             let is_paced =

@@ -37,13 +37,16 @@ pub(crate) async fn reserve<D: ReplicationDriver>(
                 node,
                 is_background,
             };
+
             let window_bytes = cx.state.update_window_limit(key, group);
             let bytes = window_bytes.map_or(bytes_max, |window_bytes| {
                 piece_bytes(window_bytes).min(bytes_max)
             });
+
             let admitted = cx.state.windows.reserve(key, group, bytes.into());
             (key, window_bytes, bytes, admitted)
         });
+
         // The read is evicted from the queue if producers have begun to wait for its replica. It
         // then retries in the node's other window.
         if admitted.await.is_some() {
@@ -75,11 +78,13 @@ pub(crate) async fn reserve_for_segment<D: ReplicationDriver>(
             node,
             is_background,
         };
+
         cx.state
             .windows
             .acknowledge_segment_piece(key, group, cx.view.now());
         cx.state.update_window_limit(key, group).is_some()
     });
+
     if yields {
         Some(reserve(core, group, node, bytes_max).await)
     } else {
@@ -123,6 +128,7 @@ impl<D: ReplicationDriver> WindowReservation<'_, D> {
                 rt.sleep(pause).await;
             }
         }
+
         self.sent = Some(InFlightPiece {
             group: self.group,
             payload,

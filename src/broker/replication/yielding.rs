@@ -152,6 +152,7 @@ impl RepairPacer {
         if self.combined_load(node) == ProducerLoad::Idle {
             return None;
         }
+
         let window = self.windows.entry(node).or_insert(YieldingWindow {
             bytes: INITIAL_WINDOW_BYTES,
             used: RecentActivity::NOW,
@@ -177,8 +178,10 @@ impl RepairPacer {
         if now.since(self.interval_start) < ADJUST_INTERVAL {
             return None;
         }
+
         self.interval_start = now;
         self.groups_in_repair.retain(|_, recent| recent.tick());
+
         Some(DiskUsers {
             appends_per_second: self.appends.tick(),
             repair_in: self.repair_in.tick(),
@@ -194,6 +197,7 @@ impl RepairPacer {
         mut count_senders: impl FnMut(NodeId) -> u64,
     ) {
         self.local_load = self.gauge.classify(load);
+
         let mut windows = std::mem::take(&mut self.windows);
         windows.retain(|node, window| {
             window.bytes = match self.combined_load(*node) {
@@ -207,6 +211,7 @@ impl RepairPacer {
                     shrunk.max(guaranteed.div_ceil(count_senders(*node)))
                 }
             };
+
             window.used.tick()
         });
         self.windows = windows;
@@ -244,6 +249,7 @@ mod tests {
             pacer.window_bytes_to(NODE);
             pacer.adjust_windows(DiskLoad::default(), |_| 4);
         }
+
         pacer.window_bytes_to(NODE).map(|bytes| bytes >> 10)
     }
 
@@ -252,6 +258,7 @@ mod tests {
         let pacer = &mut RepairPacer::default();
         assert_eq!(window_kib_after(pacer, ProducerLoad::Idle, 1), None);
         assert_eq!(window_kib_after(pacer, ProducerLoad::Normal, 0), Some(128));
+
         assert_eq!(
             window_kib_after(pacer, ProducerLoad::Overloaded, 1),
             Some(96)
@@ -261,11 +268,13 @@ mod tests {
             Some(16)
         );
         assert_eq!(Vec::from_iter(pacer.slowed_nodes()), [NODE]);
+
         assert_eq!(
             window_kib_after(pacer, ProducerLoad::Normal, 40),
             Some(1024)
         );
         assert_eq!(pacer.slowed_nodes().count(), 0);
+
         window_kib_after(pacer, ProducerLoad::Overloaded, 100);
         assert_eq!(window_kib_after(pacer, ProducerLoad::Idle, 1), None);
         assert_eq!(pacer.slowed_nodes().count(), 0);
@@ -276,6 +285,7 @@ mod tests {
         let mut appends = RecentAppends::default();
         appends.add(100);
         appends.add(1 << 20);
+
         assert_eq!([(); 10].map(|()| appends.tick()), [18; 10]);
         assert_eq!(appends.tick(), 0);
     }
@@ -292,6 +302,7 @@ mod tests {
         pacer.record_repair_sent(GroupId(1));
         pacer.record_produce(GroupId(1), 10);
         pacer.record_produce(GroupId(2), 1_000);
+
         assert_eq!(pacer.produced_during_repair_bytes(), 10);
     }
 }

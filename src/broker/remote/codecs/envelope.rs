@@ -24,12 +24,15 @@ impl RequestCodec for EnvelopeCodec {
         let PeerRequest::Admin(AdminRequest::Envelope(caller, inner)) = request else {
             wrong_codec()
         };
+
         let inner = PeerRequest::Admin(AdminRequest::clone(inner));
         let inner_kind = inner.call().kind();
         let inner_frame = header.into_frame(inner).encode().concat();
         let inner_body = &inner_frame[HEADER_BYTES..];
+
         let caller = encode_caller(caller);
         let caller_bytes = u32::try_from(caller.len()).expect("names are bounded");
+
         let body = [
             &[inner_kind][..],
             &caller_bytes.to_le_bytes(),
@@ -52,14 +55,17 @@ fn decode_envelope(body: &[u8]) -> Option<AdminRequest> {
     if inner_kind == Call::Envelope.kind() {
         return None;
     }
+
     let (caller_bytes, rest) = rest.split_first_chunk()?;
     let caller_bytes = usize::try_from(u32::from_le_bytes(*caller_bytes)).ok()?;
     let (caller, inner_body) = rest.split_at_checked(caller_bytes)?;
+
     // The inner request has no core and slot of its own.
     let mut inner_frame = RequestHeader::new(inner_kind, CoreId(0), 0)
         .encode_with([])
         .concat();
     inner_frame.extend_from_slice(inner_body);
+
     match Frame::decode(inner_frame.into()).ok()? {
         Frame::Request {
             request: PeerRequest::Admin(inner),

@@ -23,6 +23,7 @@ impl From<&PeerRequest> for FileReportV1 {
         let PeerRequest::Admin(AdminRequest::ReportConfigFile(report)) = request else {
             wrong_codec()
         };
+
         Self {
             node: report.node.0,
             incarnation: report.incarnation,

@@ -47,6 +47,7 @@ impl From<&PeerRequest> for ForwardedV1 {
         let PeerRequest::Forwarded(forwarded) = request else {
             wrong_codec()
         };
+
         match forwarded {
             ForwardedRequest::Read(GroupId(group), Offset(offset)) => Self::Read {
                 group: *group,
@@ -106,6 +107,7 @@ impl From<&PeerResponse> for RecordsV1 {
         let PeerResponse::Records(result) = response else {
             wrong_codec()
         };
+
         Self(
             result
                 .as_ref()

@@ -36,6 +36,7 @@ impl From<&PeerRequest> for InspectV1 {
         let &PeerRequest::Inspect(GroupId(group), inspection) = request else {
             wrong_codec()
         };
+
         match inspection {
             ReplicaInspection::State => Self::State { group },
             ReplicaInspection::Scrub => Self::Scrub { group },
@@ -63,6 +64,7 @@ impl From<InspectV1> for PeerRequest {
                 (group, ReplicaInspection::HoldsLog(LogEnd { offset, term }))
             }
         };
+
         Self::Inspect(GroupId(group), inspection)
     }
 }
@@ -72,6 +74,7 @@ impl From<&PeerResponse> for InspectedV1 {
         let PeerResponse::Inspected(result) = response else {
             wrong_codec()
         };
+
         Self(result.map(|result| InspectionResultV1 {
             has_state: result.has_state,
             is_corrupt: result.is_corrupt,

@@ -19,6 +19,7 @@ impl RequestCodec for MirrorCodec {
         let PeerRequest::Admin(AdminRequest::Mirror(parts)) = request else {
             wrong_codec()
         };
+
         let parts: Vec<_> = parts.iter().map(MirrorRequestV1::new).collect();
         header.encode_with([parts.to_archive()])
     }
@@ -29,6 +30,7 @@ impl RequestCodec for MirrorCodec {
             .map(MirrorRequestV1::into_request)
             .collect::<Option<_>>()
             .ok_or(FrameError)?;
+
         Ok(header.into_frame(PeerRequest::Admin(AdminRequest::Mirror(parts))))
     }
 }
@@ -53,6 +55,7 @@ impl MirrorRequestV1 {
             MirrorRequest::Set(id, target) => (None, MetadataRecord::Mirror(id, target)),
             MirrorRequest::Pair(change) => (None, MetadataRecord::Pair(change)),
         };
+
         let record = encode(&[record]).to_vec();
         Self { new_topic, record }
     }

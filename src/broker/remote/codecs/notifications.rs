@@ -36,6 +36,7 @@ impl NotificationCodec for LeadersCodec {
         let Frame::Leaders(leaders) = frame else {
             wrong_codec()
         };
+
         let leaders: Vec<_> = leaders.iter().map(LeaderAnnouncementV1::from).collect();
         header.encode_with([leaders.to_archive()])
     }
@@ -54,6 +55,7 @@ impl NotificationCodec for IsrCodec {
         let Frame::Isr(updates) = frame else {
             wrong_codec()
         };
+
         let updates: Vec<_> = updates.iter().map(IsrUpdateV1::from).collect();
         header.encode_with([updates.to_archive()])
     }

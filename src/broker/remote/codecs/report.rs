@@ -152,6 +152,7 @@ impl From<HealthReportV1> for HealthReport {
                 peer_node: NodeId(node),
                 peer_core: CoreId(core),
             });
+
         Self {
             findings: report.findings.into_iter().map(Into::into).collect(),
             led_groups: healthy
@@ -223,6 +224,7 @@ impl From<DiskReportV1> for DiskReport {
 impl From<FindingSummary> for FindingSummaryV1 {
     fn from(summary: FindingSummary) -> Self {
         let partitions = summary.partitions.into_iter();
+
         Self {
             node: summary.node.map(|node| node.0),
             kind: summary.kind,
@@ -239,6 +241,7 @@ impl From<FindingSummaryV1> for FindingSummary {
     fn from(summary: FindingSummaryV1) -> Self {
         let partitions = summary.partitions.into_iter();
         let partitions = partitions.map(|(topic, index)| (topic, PartitionIndex(index)));
+
         Self {
             node: summary.node.map(NodeId),
             kind: summary.kind,

@@ -37,6 +37,7 @@ impl RequestCodec for TierCodec {
             [MetadataRecord::Tier(TierChange::SetLocation(location))] => Some(location.clone()),
             _ => return Err(FrameError),
         };
+
         let request = Box::new(TierRequest {
             expected_location,
             change,
@@ -53,6 +54,7 @@ impl NotificationCodec for EarlyDropCodec {
         let Frame::EarlyDrop(ends) = frame else {
             wrong_codec()
         };
+
         let ends: Vec<(u64, i64)> = ends.iter().map(|(group, end)| (group.0, end.0)).collect();
         header.encode_with([ends.to_archive()])
     }

@@ -75,6 +75,7 @@ impl From<&PeerRequest> for RequestV2 {
         let PeerRequest::Admin(request) = request else {
             wrong_codec()
         };
+
         match request {
             AdminRequest::Reassign {
                 partitions,

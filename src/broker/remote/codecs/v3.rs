@@ -303,6 +303,7 @@ impl ShareRequestV3 {
             ShareStateRequest::Reset { key, start } => (key, ShareOperationV3::Set(start.0)),
             ShareStateRequest::Delete(key) => (key, ShareOperationV3::Delete),
         };
+
         Self {
             coordinator: coordinator.0,
             group: key.group.clone(),
@@ -336,6 +337,7 @@ impl From<ShareRequestV3> for ShareStateRequest {
             topic: TopicId(share.topic),
             partition: share.partition,
         };
+
         match share.operation {
             ShareOperationV3::Begin(start) => Self::Initialize {
                 key,

@@ -18,10 +18,12 @@ impl RequestCodec for WitnessCodec {
         let PeerRequest::Witness(unreachable_nodes) = request else {
             wrong_codec()
         };
+
         let body = WitnessRequestV1 {
             reply_core: header.reply_core.0,
             unreachable_nodes: encode_node_ids(unreachable_nodes),
         };
+
         // Unlike all other requests, this one was released with the core in its body, and with
         // zero in the header.
         header.reply_core = CoreId(0);
@@ -93,6 +95,7 @@ impl From<&WitnessReport> for WitnessResponseV1 {
             epoch: entry.leadership.epoch.0,
             out_of_sync: encode_node_ids(&entry.out_of_sync),
         });
+
         Self {
             reachable_nodes: encode_node_ids(&report.reachable_nodes),
             led_groups: led.collect(),
@@ -111,6 +114,7 @@ impl From<WitnessResponseV1> for WitnessReport {
             },
             out_of_sync: decode_node_ids(entry.out_of_sync),
         });
+
         Self {
             reachable_nodes: decode_node_ids(report.reachable_nodes),
             led_groups: led.collect(),

@@ -67,6 +67,7 @@ fn errors_with_payload() -> NamedSamples<Error> {
         leader: None,
         epoch: LeaderEpoch(-1),
     };
+
     vec![
         ("error/not-leader", Error::NotLeader { leader, epoch }),
         ("error/not-leader/none-known", no_leader),
@@ -111,6 +112,7 @@ fn controller_error_kinds() -> NamedSamples<ErrorKind> {
 
 fn coordinator_errors() -> NamedSamples<corelog_coordinator::Error> {
     use corelog_coordinator::Error::*;
+
     vec![
         ("coordinator/loading", Loading),
         ("coordinator/not-coordinator", NotCoordinator),

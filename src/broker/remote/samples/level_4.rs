@@ -38,6 +38,7 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
             request_frame(PeerRequest::RemainingReplica(GROUP)),
         ),
     ];
+
     for requests in [
         topic_requests(),
         config_requests(),
@@ -49,6 +50,7 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     frames.extend(framed(transaction_requests(), |request| {
         request_frame(PeerRequest::Transaction(GROUP, request))
     }));
+
     for requests in [share_position_requests(), share_delivery_requests()] {
         frames.extend(framed(requests, |request| {
             request_frame(PeerRequest::Share(GROUP, request))
@@ -57,6 +59,7 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     frames.extend(framed(segment_requests(), |part| {
         request_frame(PeerRequest::Segment(GROUP, part))
     }));
+
     frames
 }
 
@@ -126,6 +129,7 @@ fn topic_requests() -> NamedSamples<AdminRequest> {
         validate_only,
     };
     let delete = AdminRequest::DeleteTopics(vec![TOPIC, TopicId([9; 16])]);
+
     vec![
         ("admin/create-topics", create(false)),
         ("admin/create-topics/validate", create(true)),
@@ -148,6 +152,7 @@ fn config_requests() -> NamedSamples<AdminRequest> {
         change("b", ConfigOperation::Append, Some("c")),
         change("d", ConfigOperation::Subtract, Some("e")),
     ];
+
     let alter = AdminRequest::AlterConfigs {
         resources: vec![(ConfigResource::Topic("orders".into()), changes)],
         replace: true,
@@ -166,6 +171,7 @@ fn config_requests() -> NamedSamples<AdminRequest> {
         level: 4,
         validate_only,
     };
+
     vec![
         ("admin/alter-configs", alter),
         ("admin/alter-configs/validate", validate),
@@ -180,6 +186,7 @@ fn node() -> NodeRegistration {
         host: host.into(),
         port,
     };
+
     NodeRegistration {
         id: NodeId(2),
         host: "kafka.example".into(),
@@ -212,6 +219,7 @@ fn node_requests() -> NamedSamples<AdminRequest> {
         state,
         ..node()
     };
+
     let set_state = |state| AdminRequest::SetNodeState {
         node: NodeId(7),
         state,
@@ -223,6 +231,7 @@ fn node_requests() -> NamedSamples<AdminRequest> {
             node,
         })
     };
+
     vec![
         ("admin/register", register(node())),
         (
@@ -249,6 +258,7 @@ fn placement_requests() -> NamedSamples<AdminRequest> {
         keeps_replication_factor: keeps_count,
     };
     let nodes = vec![NodeId(2), NodeId(1)];
+
     let moved = AdminRequest::CompleteReassignment {
         topic: TOPIC,
         partition,
@@ -262,6 +272,7 @@ fn placement_requests() -> NamedSamples<AdminRequest> {
         replica: member(4),
     });
     let factor = AdminRequest::SetReplicationFactor(vec![("orders".into(), 3)]);
+
     vec![
         ("admin/reassign", reassign(Some(nodes), true)),
         ("admin/reassign/cancel", reassign(None, false)),
@@ -284,11 +295,13 @@ fn transaction_requests() -> NamedSamples<transactions::TxnRequest> {
             partitions: [("a".into(), [4, 5].into()), ("b".into(), [6].into())].into(),
         })
     };
+
     let verify = transactions::TxnRequest::Verify(VerifyPartitionsParams {
         transactional_id: "transfer".into(),
         producer,
         partitions: vec![("b".into(), 4), ("a".into(), 5)],
     });
+
     vec![
         ("ask/transaction/verify", verify),
         ("ask/transaction/add-classic", add(TxnProtocol::Classic)),
@@ -309,6 +322,7 @@ fn share_key() -> shares::SharePartitionKey {
 
 fn share_position_requests() -> NamedSamples<shares::ShareStateRequest> {
     use shares::ShareStateRequest::{Delete, Initialize, NextOffset, Read, Reset, Truncate};
+
     let key = share_key;
     let start = Offset(4);
     let next = shares::NextOffsetParams {
@@ -320,6 +334,7 @@ fn share_position_requests() -> NamedSamples<shares::ShareStateRequest> {
         read: Offset(7),
         end: Offset(6),
     };
+
     vec![
         ("ask/share/begin", Initialize { key: key(), start }),
         ("ask/share/next", NextOffset(next)),
@@ -348,6 +363,7 @@ fn share_delivery_requests() -> NamedSamples<shares::ShareStateRequest> {
             mode,
         })
     };
+
     let acknowledge = shares::ShareStateRequest::Acknowledge(shares::AcknowledgeParams {
         key: share_key(),
         member: "member".into(),
@@ -362,6 +378,7 @@ fn share_delivery_requests() -> NamedSamples<shares::ShareStateRequest> {
         member: "member".into(),
         connection,
     };
+
     vec![
         (
             "ask/share/acquire-batches",

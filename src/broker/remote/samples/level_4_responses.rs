@@ -47,6 +47,7 @@ fn controller_replies() -> NamedSamples<AdminReply> {
             incarnation: 77,
         }],
     };
+
     vec![
         (
             "reply/created",
@@ -67,6 +68,7 @@ fn leader_responses() -> NamedSamples<PeerResponse> {
         log_start: Offset(1),
         append_time: TimestampMs(2),
     };
+
     vec![
         ("answer/quorum", PeerResponse::Quorum(Ok(quorum()), None)),
         (
@@ -98,11 +100,13 @@ fn replica_responses() -> NamedSamples<PeerResponse> {
             },
         })))
     };
+
     let list = SegmentResponse::List {
         segments: vec![segment()],
         spill_files: vec![Offset(8), Offset(9)],
     };
     let data = SegmentResponse::Data(Bytes::from_static(b"records"));
+
     vec![
         ("answer/remains", remaining_replica(true)),
         ("answer/remains/incomplete", remaining_replica(false)),
@@ -136,6 +140,7 @@ fn transaction_replies() -> NamedSamples<transactions::TxnReply> {
 
 fn share_replies() -> NamedSamples<shares::ShareStateReply> {
     use shares::ShareStateReply::{Acquired, Done, NextOffset, Position, Unknown};
+
     let acquired = shares::AcquiredRange {
         first: Offset(3),
         last: Offset(5),
@@ -145,6 +150,7 @@ fn share_replies() -> NamedSamples<shares::ShareStateReply> {
         start: Offset(3),
         completed_count: 1,
     };
+
     vec![
         ("answer/share/done", Done),
         ("answer/share/unknown", Unknown),

@@ -29,6 +29,7 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     let health_frame = |report| response_frame(PeerResponse::Health(Box::new(report)));
     let unreachable_nodes = vec![NodeId(2), NodeId(1)];
     let metrics = PeerResponse::Status(Bytes::from_static(b"figures"));
+
     let mut frames = vec![
         ("health/ask", request_frame(PeerRequest::Health)),
         ("health/report", health_frame(health_report())),
@@ -43,6 +44,7 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
         ("bulletin/tell", response_frame(metrics)),
         ("admin/report-file", admin_request_frame(file_report())),
     ];
+
     frames.extend(framed(policy_requests(), |request| {
         admin_request_frame(AdminRequest::Policy(request))
     }));
@@ -73,6 +75,7 @@ fn health_report() -> HealthReport {
         command: None,
         ..problem.clone()
     };
+
     let led = |group, epoch| LeaderReport {
         group: GroupId(group),
         epoch: LeaderEpoch(epoch),
@@ -93,6 +96,7 @@ fn health_report() -> HealthReport {
         is_reconfiguring: true,
         ..led(12, 13)
     };
+
     HealthReport {
         findings: vec![problem, warning],
         led_groups: vec![led(5, 6), degraded, changing],
@@ -127,6 +131,7 @@ fn witness_frame() -> Frame {
         },
         out_of_sync,
     };
+
     let report = WitnessReport {
         reachable_nodes: vec![NodeId(2), NodeId(1)],
         led_groups: vec![
@@ -156,6 +161,7 @@ fn acls() -> Vec<Acl> {
     use PatternType::{Literal, Prefixed};
     use Permission::{Allow, Deny};
     use ResourceType::{Cluster, DelegationToken, Group, Topic, TransactionalId, User};
+
     let rows = [
         (User, Prefixed, All, Allow),
         (Group, Prefixed, Read, Deny),
@@ -172,6 +178,7 @@ fn acls() -> Vec<Acl> {
         (DelegationToken, Literal, DescribeTokens, Allow),
         (TransactionalId, Literal, TwoPhaseCommit, Allow),
     ];
+
     let acl = |(resource_type, pattern_type, operation, permission)| Acl {
         resource_type,
         pattern_type,
@@ -195,6 +202,7 @@ fn policy_requests() -> NamedSamples<PolicyRequest> {
         credentials: vec![credential(ScramMechanism::Sha512)],
         acls: acls()[..1].to_vec(),
     };
+
     let entry = |key: &str, value| SecurityEntry {
         key: key.into(),
         value,
@@ -203,6 +211,7 @@ fn policy_requests() -> NamedSamples<PolicyRequest> {
         expected: entry("expected", None),
         new: entry("new", Some(b"value".to_vec())),
     };
+
     let quotas = |user, client_id, validate_only| PolicyRequest::AlterQuotas {
         changes: vec![QuotaChange {
             entity: QuotaEntity {
@@ -221,6 +230,7 @@ fn policy_requests() -> NamedSamples<PolicyRequest> {
     };
     let named = |name: &str| Some(QuotaName::Named(name.into()));
     let default = Some(QuotaName::Default);
+
     vec![
         (
             "policy/alter-users",
@@ -255,6 +265,7 @@ fn forwarded_requests() -> NamedSamples<ForwardedRequest> {
     batch.push(TimestampMs(1), None, Some(b"v"), &[]).unwrap();
     let batch = batch.finish();
     let header = corelog_record::verify_batch(&batch).unwrap();
+
     let offset = |query| ForwardedRequest::Offset(GROUP, query);
     vec![
         ("ask/read", ForwardedRequest::Read(GROUP, Offset(3))),
@@ -280,6 +291,7 @@ fn responses() -> NamedSamples<PeerResponse> {
             holds_log: flag == 3,
         }))
     };
+
     // Release 23bcccd sends one clock, which stands for both.
     let time = TimestampMs(1_700_000_000_123);
     let clock = ClockReport {
@@ -287,6 +299,7 @@ fn responses() -> NamedSamples<PeerResponse> {
         wall: time,
     };
     let batches = Bytes::from_static(b"batches");
+
     vec![
         ("answer/inspected/has-state", with_only_flag(0)),
         ("answer/inspected/is-corrupt", with_only_flag(1)),

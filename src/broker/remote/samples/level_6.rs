@@ -25,12 +25,14 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
         wall: TimestampMs(1_800_000_000_456),
     };
     let quorum = PeerResponse::Quorum(Ok(quorum()), Some(clocks));
+
     let mut frames = vec![
         ("bulletin/lookup", request_frame(lookup)),
         ("answer/quorum/two-clocks", response_frame(quorum)),
     ];
     frames.extend(framed(requests(), admin_request_frame));
     frames.extend(framed(envelopes(), admin_request_frame));
+
     let forbidden = vec![
         ("refusal/forbidden/topic", ResourceType::Topic),
         ("refusal/forbidden/group", ResourceType::Group),
@@ -66,9 +68,11 @@ fn requests() -> NamedSamples<AdminRequest> {
         reverse: role == MirrorRole::Writable,
         note: Bytes::from_static(b"note"),
     };
+
     let create = MirrorRequest::Create(topic_spec(), target(MirrorRole::Mirror));
     let set = |role| AdminRequest::Mirror(vec![MirrorRequest::Set(TOPIC, target(role))]);
     let address = QuotaName::Named("192.0.2.1".into());
+
     vec![
         ("admin/mirror/create", AdminRequest::Mirror(vec![create])),
         ("admin/mirror/writable", set(MirrorRole::Writable)),
@@ -99,8 +103,10 @@ fn envelopes() -> NamedSamples<AdminRequest> {
             is_cleartext,
         }),
     };
+
     let delete = || AdminRequest::DeleteTopics(vec![TOPIC]);
     let quota = address_quota(QuotaName::Default);
+
     vec![
         (
             "envelope/super-user",

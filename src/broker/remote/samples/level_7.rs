@@ -20,12 +20,14 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
         endpoint: Some("endpoint".into()),
         addressing: BucketAddressing::Virtual,
     };
+
     let tier = |expected_location, change| {
         admin_request_frame(AdminRequest::Tier(Box::new(TierRequest {
             expected_location,
             change,
         })))
     };
+
     vec![
         (
             "admin/mirror/pair",
@@ -61,6 +63,7 @@ fn pair_changes() -> [PairChange; 5] {
         last_followed: "2".into(),
         is_overridden: false,
     };
+
     [
         PairChange::SetPattern(pattern.clone(), vec![unmirrored]),
         PairChange::RemovePattern(pattern),

@@ -90,6 +90,7 @@ impl From<&Error> for ErrorV1 {
             second_number: 0,
             message: String::new(),
         };
+
         encoded.code = match error {
             Error::NotLeader { leader, epoch } => {
                 encoded.node = leader.map(|node| node.0);
@@ -133,6 +134,7 @@ impl From<&Error> for ErrorV1 {
                 u8::try_from(index).expect("the table has fewer than 256 errors")
             }
         };
+
         encoded
     }
 }

@@ -313,6 +313,7 @@ impl TryFrom<RequestV1> for PeerRequest {
                     let changes = changes.collect::<Result<_, _>>()?;
                     altered.push((ConfigResource::from(resource), changes));
                 }
+
                 AdminRequest::AlterConfigs {
                     resources: altered,
                     replace,
@@ -324,6 +325,7 @@ impl TryFrom<RequestV1> for PeerRequest {
                 let Some(MetadataRecord::Node(node)) = records.pop() else {
                     return Err(FrameError);
                 };
+
                 AdminRequest::RegisterNode {
                     cluster: ClusterId(cluster),
                     node,

@@ -109,6 +109,7 @@ impl ResponseCodec for ResponseV1 {
         let PeerResponse::Quorum(_, Some(clocks)) = response else {
             return header.encode_with([archive]);
         };
+
         header.steady_clock = Some(clocks.steady);
         let wall_clock = [WALL_CLOCK_MARK, clocks.wall.0.to_le_bytes()].concat();
         header.encode_with([wall_clock.into(), archive])
@@ -122,6 +123,7 @@ impl ResponseCodec for ResponseV1 {
                 wall: decode_wall_clock(body).unwrap_or(steady),
             });
         }
+
         Ok(header.into_frame(response))
     }
 }
@@ -260,6 +262,7 @@ impl TryFrom<ResponseV1> for PeerResponse {
                 }));
             }
         };
+
         let applied = LogIndex(applied);
         Ok(Self::Admin { applied, reply })
     }
@@ -294,6 +297,7 @@ impl From<&(GroupId, Vec<OutOfSyncReplica>)> for IsrUpdateV1 {
             since_ms: replica.since.0,
             has_lost_state: replica.has_lost_state,
         });
+
         Self {
             group: group.0,
             out_of_sync: behind.collect(),

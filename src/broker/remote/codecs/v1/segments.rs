@@ -130,6 +130,7 @@ impl SegmentRequestV1 {
             }
             SegmentSelectorV1::SpillFile(name) => SegmentRequest::SpillFile(Offset(name)),
         };
+
         (GroupId(self.group), part)
     }
 }

@@ -73,6 +73,7 @@ impl TransactionRequestV1 {
                         let indexes = indexes.iter().map(|index| (topic.clone(), *index));
                         indexes.collect::<Vec<_>>()
                     };
+
                 let operation = match protocol {
                     TxnProtocol::Classic => TransactionOperationV1::AddClassic,
                     TxnProtocol::EpochPerTransaction => TransactionOperationV1::AddWithEpochs,
@@ -86,6 +87,7 @@ impl TransactionRequestV1 {
             }
             _ => return None,
         };
+
         Some(Self {
             group: group.0,
             transactional_id: id.clone(),
@@ -102,6 +104,7 @@ impl TransactionRequestV1 {
             id: ProducerId(self.producer),
             epoch: ProducerEpoch(self.epoch),
         };
+
         let protocol = match self.operation {
             TransactionOperationV1::Verify => {
                 return TxnRequest::Verify(VerifyPartitionsParams {
@@ -113,10 +116,12 @@ impl TransactionRequestV1 {
             TransactionOperationV1::AddClassic => TxnProtocol::Classic,
             TransactionOperationV1::AddWithEpochs => TxnProtocol::EpochPerTransaction,
         };
+
         let mut partitions = corelog_coordinator::transactions::TxnPartitionSet::new();
         for (topic, index) in self.partitions {
             partitions.entry(topic).or_default().insert(index);
         }
+
         TxnRequest::AddPartitions(AddPartitionsParams {
             transactional_id: self.transactional_id,
             producer,
