@@ -72,11 +72,13 @@ fn check_revocations(view: &View<'_>, reports: &NodeReports<'_>) -> Option<Findi
         // Without a report from the controller, this node's own metadata may be stale.
         None => vec![view.node],
     };
-    (!stale_nodes.is_empty()).then(|| {
-        Finding::new(format!(
-            "these nodes may lack the latest users and ACLs: {}. If they run, revoked clients can still use them: stop \
-             them if that matters",
-            format_node_list(&stale_nodes)
-        ))
-    })
+    if stale_nodes.is_empty() {
+        return None;
+    }
+
+    Some(Finding::new(format!(
+        "these nodes may lack the latest users and ACLs: {}. If they run, revoked clients can still use them: stop \
+         them if that matters",
+        format_node_list(&stale_nodes)
+    )))
 }

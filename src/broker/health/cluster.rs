@@ -49,14 +49,17 @@ pub(crate) fn cluster_findings(
             check_shared_addresses(image, kind),
         );
     }
-    let native = image
+
+    let native_addresses: Vec<_> = image
         .nodes()
-        .filter_map(|node| Some((node.id, node.native.as_ref()?)));
-    let native = check_native_addresses(&Vec::from_iter(native)).map(Finding::new);
-    findings.set_or_clear(NATIVE_UNREACHABLE, FindingSubject::Cluster, native);
-    let level = check_feature_level(image)
+        .filter_map(|node| Some((node.id, node.native.as_ref()?)))
+        .collect();
+    let finding = check_native_addresses(&native_addresses).map(Finding::new);
+    findings.set_or_clear(NATIVE_UNREACHABLE, FindingSubject::Cluster, finding);
+
+    let finding = check_feature_level(image)
         .map(|message| Finding::new(message).with_command(FINALIZE_COMMAND));
-    findings.set_or_clear(LEVEL_NOT_FINALIZED, FindingSubject::Cluster, level);
+    findings.set_or_clear(LEVEL_NOT_FINALIZED, FindingSubject::Cluster, finding);
 
     findings.set_or_clear(
         METADATA_BEHIND,
@@ -68,27 +71,31 @@ pub(crate) fn cluster_findings(
     add_two_replica_warnings(image, &mut findings);
     super::acls::add_findings(view, reports, &mut findings);
     add_shared_rack_warnings(image, &mut findings);
-    let reported = findings.report(view.node, image);
-    let summaries = reported.into_iter().map(|entry| FindingSummary {
-        node: None,
-        ..entry.into()
-    });
-    summaries.collect()
+
+    findings
+        .report(view.node, image)
+        .into_iter()
+        .map(|entry| FindingSummary {
+            node: None,
+            ..entry.into()
+        })
+        .collect()
 }
 
 /// Returns the warning to log if the feature level is not finalized. Returns `None` while this node
 /// is still catching up with the metadata at startup.
 pub(crate) fn feature_level_warning(view: &View<'_>) -> Option<String> {
-    let message = check_feature_level(view.image).filter(|_| view.boot.is_complete())?;
+    if !view.boot.is_complete() {
+        return None;
+    }
+
+    let message = check_feature_level(view.image)?;
     Some(format!("{message}; run '{FINALIZE_COMMAND}'"))
 }
 
 /// Returns a description of the consequences if a formed cluster is still below the feature level
 /// of the safety rules.
 fn check_feature_level(image: &MetadataImage) -> Option<String> {
-    let outdated = image.nodes();
-    let outdated = outdated.filter(|node| *node.supported_levels.end() < LEVEL_OF_SAFETY_RULES);
-    let outdated: Vec<NodeId> = outdated.map(|node| node.id).collect();
     if image.feature_level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
         return None;
     }
@@ -99,6 +106,12 @@ fn check_feature_level(image: &MetadataImage) -> Option<String> {
             "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so no other node can join"
         ));
     }
+
+    let outdated: Vec<NodeId> = image
+        .nodes()
+        .filter(|node| *node.supported_levels.end() < LEVEL_OF_SAFETY_RULES)
+        .map(|node| node.id)
+        .collect();
     let upgrade_hint = if outdated.is_empty() {
         String::new()
     } else {
@@ -129,20 +142,25 @@ fn check_native_addresses(advertised: &[(NodeId, &NodeEndpoint)]) -> Option<Stri
     {
         return None;
     }
-    let unreachable = advertised.iter().filter(|(node, address)| {
-        let mut others = advertised.iter().filter(|(other, _)| other != node);
-        is_loopback(&address.host) || others.any(|(_, other)| other == address)
-    });
-    let listed: Vec<String> = unreachable
-        .map(|(node, address)| format!("node {node} at {address}"))
-        .collect();
-    (!listed.is_empty()).then(|| {
-        format!(
-            "native clients on other machines cannot reach {}: restart each with --listen-native 0.0.0.0:PORT \
-             and --advertise-native with its own host name",
-            listed.join(", ")
-        )
-    })
+
+    let mut unreachable = Vec::new();
+    for (node, address) in advertised {
+        let is_shared = advertised
+            .iter()
+            .any(|(other_node, other_address)| other_node != node && other_address == address);
+        if is_shared || is_loopback(&address.host) {
+            unreachable.push(format!("node {node} at {address}"));
+        }
+    }
+    if unreachable.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "native clients on other machines cannot reach {}: restart each with --listen-native 0.0.0.0:PORT \
+         and --advertise-native with its own host name",
+        unreachable.join(", ")
+    ))
 }
 
 /// Returns the kind of finding for a `host` that several nodes advertise. A loopback address among

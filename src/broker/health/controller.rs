@@ -46,13 +46,17 @@ pub(super) fn check_quorum(
     let cached = view.leadership(group);
     let has_leader = reports.leader_report(group).is_some()
         || cached.leader.is_some() && !reports.is_leader_refuted(group, cached);
-    let absent_count = unreachable.len() + unresponsive_voters.len();
-    if voters.is_empty() || has_leader && 2 * unreachable.len() < voters.len() {
+    let reaches_majority = 2 * unreachable.len() < voters.len();
+    if voters.is_empty() || (has_leader && reaches_majority) {
         return None;
     }
+
+    let absent_count = unreachable.len() + unresponsive_voters.len();
     let healthy_count = voters.len() - absent_count - lost_state.len();
+    let has_healthy_majority = 2 * healthy_count > voters.len();
     // If all voters take part, it is enough that half of them have their state.
-    if 2 * healthy_count > voters.len() || absent_count == 0 && 2 * healthy_count == voters.len() {
+    let is_half_enough = absent_count == 0 && 2 * healthy_count == voters.len();
+    if has_healthy_majority || is_half_enough {
         let message = format!(
             "the controller quorum has no leader, so no topic or setting can change. Enough of its nodes {} respond for an \
              election: check again in a few seconds. If this lasts although all nodes run and reach each other, {RECOVER_HINT}",
@@ -60,15 +64,17 @@ pub(super) fn check_quorum(
         );
         return Some((NO_CONTROLLER, message));
     }
-    let reasons = [
+
+    let nodes_by_reason = [
         (format!("node {} cannot reach", view.node), unreachable),
         ("no response comes from".to_owned(), unresponsive_voters),
         ("the metadata has lost its state on".to_owned(), lost_state),
     ];
-    let reasons = reasons.iter().filter(|(_, nodes)| !nodes.is_empty());
-    let reasons = Vec::from_iter(
-        reasons.map(|(message, nodes)| format!("{message} {}", format_node_list(nodes))),
-    );
+    let reasons: Vec<String> = nodes_by_reason
+        .iter()
+        .filter(|(_, nodes)| !nodes.is_empty())
+        .map(|(reason, nodes)| format!("{reason} {}", format_node_list(nodes)))
+        .collect();
 
     let message = format!(
         "the controller quorum is lost: of its nodes {}, {}. No topic or setting can change until a majority is back with \
@@ -86,7 +92,13 @@ pub(super) fn check_quorum(
 pub(super) fn check_metadata_term(view: &View<'_>, reports: &NodeReports<'_>) -> Option<String> {
     let controller = reports.leader_report(GroupId::METADATA)?;
     let (term, _) = view.consensus.last_entry(GroupId::METADATA)?;
-    (u64::try_from(controller.epoch.0) != Ok(term.0)).then(|| format!(
-"node {} has no metadata from the current controller. If this lasts although all nodes reach each other, the \
-             controller quorum was restored from backups that don't include it: keep all data directories, {RECOVER_HINT}", view.node))
+    if u64::try_from(controller.epoch.0) == Ok(term.0) {
+        return None;
+    }
+
+    Some(format!(
+        "node {} has no metadata from the current controller. If this lasts although all nodes reach each other, the \
+         controller quorum was restored from backups that don't include it: keep all data directories, {RECOVER_HINT}",
+        view.node
+    ))
 }

@@ -58,8 +58,10 @@ pub(super) fn add_findings(
 
     for (group, condition) in view.conditions.not_serving() {
         let replica = view.replicas.get(&group);
-        let failure = replica.and_then(|replica| replica.check_health().err());
-        let failure = failure.map_or_else(String::new, |error| format!(" ({error})"));
+        let failure = match replica.map(|replica| replica.check_health()) {
+            Some(Err(error)) => format!(" ({error})"),
+            _ => String::new(),
+        };
         let is_tiered =
             replica.is_some_and(|replica| view.image.was_ever_tiered(replica.assignment.key.topic));
 
@@ -160,18 +162,20 @@ fn check_only_replica(view: &View<'_>, group: GroupId, replica: &Replica) -> Opt
              lower the topic's local.retention.ms"
         )));
     }
+
     // A topic that is only compacted can't be trimmed.
-    Some(if replica.assignment.settings.cleanup.delete {
-        Finding::new(format!(
-            "{message}. Copy the intact records, then give up all records below {end}. {}",
-            describe_trim(replica, end)
-        ))
-        .with_command(format!(
-            "corelog topic trim {{topic}} -p {{partition}} -o {end}"
-        ))
-    } else {
-        Finding::new(format!("{message}. Copy the intact records to a new topic"))
-    })
+    if !replica.assignment.settings.cleanup.delete {
+        return Some(Finding::new(format!(
+            "{message}. Copy the intact records to a new topic"
+        )));
+    }
+
+    let finding = Finding::new(format!(
+        "{message}. Copy the intact records, then give up all records below {end}. {}",
+        describe_trim(replica, end)
+    ));
+    let command = format!("corelog topic trim {{topic}} -p {{partition}} -o {end}");
+    Some(finding.with_command(command))
 }
 
 /// Returns sentences with the intact offsets that a trim to `end` deletes, and how to save them.

@@ -15,19 +15,22 @@ pub(crate) fn add_findings(
     observed: &ObservedState,
     findings: &mut Findings,
 ) {
-    let waiting = drains_without_space(image, observed).into_iter();
-    let waiting = waiting.map(|(node, count)| format!("{count} on node {node}"));
-    let waiting: Vec<String> = waiting.collect();
-    if !waiting.is_empty() {
-        let message = format!(
-            "a drain waits, because no other disk has room for its replicas ({}): add a node, {}",
-            waiting.join(", "),
-            space_remedy(image)
-        );
-        findings.set(
-            DRAIN_WITHOUT_SPACE,
-            FindingSubject::Cluster,
-            Finding::new(message),
-        );
+    let waiting: Vec<String> = drains_without_space(image, observed)
+        .into_iter()
+        .map(|(node, count)| format!("{count} on node {node}"))
+        .collect();
+    if waiting.is_empty() {
+        return;
     }
+
+    let message = format!(
+        "a drain waits, because no other disk has room for its replicas ({}): add a node, {}",
+        waiting.join(", "),
+        space_remedy(image)
+    );
+    findings.set(
+        DRAIN_WITHOUT_SPACE,
+        FindingSubject::Cluster,
+        Finding::new(message),
+    );
 }

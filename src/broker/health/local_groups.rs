@@ -17,33 +17,37 @@ const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
 /// Returns the replication status of each Raft group that this core leads.
 pub(crate) fn leader_reports(view: &View<'_>) -> Vec<LeaderReport> {
     let mut out_of_sync: BTreeMap<_, _> = isr::out_of_sync(view).into_iter().collect_tree();
-    let led = groups_with_voters(view).filter(|(group, _)| view.leads(*group));
-    let led = led.map(|(group, voters)| {
+
+    let mut reports = Vec::new();
+    for (group, voters) in groups_with_voters(view) {
+        if !view.leads(group) {
+            continue;
+        }
+
         let statuses = view
             .consensus
             .voter_statuses(group, view.now(), VOTER_LAG_MAX);
         let lagging = statuses.iter().filter(|status| {
-            status
-                .out_of_sync_since
-                .or(status.rejoining_since)
-                .is_some()
+            status.out_of_sync_since.is_some()
+                || status.rejoining_since.is_some()
                 || status.is_unreachable
         });
-        let matches_metadata = |members: &[RaftMember]| {
-            members.len() == voters.len() && members.iter().all(|voter| voters.contains(voter))
-        };
-        let configuration = view.consensus.configuration(group);
-        LeaderReport {
+
+        let is_reconfiguring = view.consensus.configuration(group).is_some_and(|current| {
+            let matches_metadata = current.voters.len() == voters.len()
+                && current.voters.iter().all(|voter| voters.contains(voter));
+            !current.outgoing_voters.is_empty() || !matches_metadata
+        });
+
+        reports.push(LeaderReport {
             group,
             epoch: view.leadership(group).epoch,
             out_of_sync: out_of_sync.remove(&group).unwrap_or_default(),
             lagging: lagging.map(|status| status.member.node).collect(),
-            is_reconfiguring: configuration.is_some_and(|current| {
-                !current.outgoing_voters.is_empty() || !matches_metadata(&current.voters)
-            }),
-        }
-    });
-    led.collect()
+            is_reconfiguring,
+        });
+    }
+    reports
 }
 
 /// Returns the cores of other nodes that share a Raft group with this core. Any of them may be
@@ -51,17 +55,24 @@ pub(crate) fn leader_reports(view: &View<'_>) -> Vec<LeaderReport> {
 pub(crate) fn peer_cores(view: &View<'_>) -> BTreeSet<(NodeId, CoreId)> {
     let shared = groups_with_voters(view)
         .flat_map(|(group, voters)| voters.iter().map(move |voter| (group, voter.node)));
-    let metadata = view
-        .other_nodes()
-        .into_iter()
-        .filter(|_| view.has_controller);
-    let members = shared.chain(metadata.map(|node| (GroupId::METADATA, node)));
-    let remote = members.filter(|(_, node)| *node != view.node);
-    let cores = remote.filter_map(|(group, node)| {
-        let cores = view.image.node(node)?.cores;
-        Some((node, core_of(group, cores)))
-    });
-    cores.collect_tree()
+    let metadata_peers = if view.has_controller {
+        view.other_nodes()
+    } else {
+        Vec::new()
+    };
+
+    shared
+        .chain(
+            metadata_peers
+                .into_iter()
+                .map(|node| (GroupId::METADATA, node)),
+        )
+        .filter(|(_, node)| *node != view.node)
+        .filter_map(|(group, node)| {
+            let cores = view.image.node(node)?.cores;
+            Some((node, core_of(group, cores)))
+        })
+        .collect_tree()
 }
 
 /// Returns each Raft group with a replica on this core, and its voters according to the metadata.
@@ -70,10 +81,16 @@ fn groups_with_voters<'a>(
 ) -> impl Iterator<Item = (GroupId, &'a [RaftMember])> + use<'a> {
     let image = view.image;
     let replicas = view.replicas;
-    let partitions = image.topics().flat_map(|topic| topic.partitions());
-    let local = partitions.filter(move |partition| replicas.contains_key(&partition.group));
-    let metadata = (GroupId::METADATA, image.voters());
-    local
+    let metadata = if view.has_controller {
+        Some((GroupId::METADATA, image.voters()))
+    } else {
+        None
+    };
+
+    image
+        .topics()
+        .flat_map(|topic| topic.partitions())
+        .filter(move |partition| replicas.contains_key(&partition.group))
         .map(|partition| (partition.group, &partition.replicas[..]))
-        .chain(view.has_controller.then_some(metadata))
+        .chain(metadata)
 }

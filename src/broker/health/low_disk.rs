@@ -22,7 +22,7 @@ const PROPOSED_LOCAL_RETENTION: Duration = Duration::from_secs(3600);
 
 /// Returns this core's lines. Each names the node with the low disk, whichever node leads.
 pub(crate) fn summarize(view: &View<'_>, log: &Log) -> Vec<FindingSummary> {
-    let own_low_disk = (log.space_shortfall_bytes() > 0).then_some(view.node);
+    let is_own_disk_low = log.space_shortfall_bytes() > 0;
 
     let mut by_node: BTreeMap<NodeId, Findings> = BTreeMap::new();
     for (group, replica) in view.replicas {
@@ -43,7 +43,13 @@ pub(crate) fn summarize(view: &View<'_>, log: &Log) -> Vec<FindingSummary> {
                 .set(DROPPED_EARLY, subject, finding);
         }
 
-        if let Some(node) = own_low_disk.or(replica.early_drop_requester(view.now()))
+        let requester = replica.early_drop_requester(view.now());
+        let low_disk_node = if is_own_disk_low {
+            Some(view.node)
+        } else {
+            requester
+        };
+        if let Some(node) = low_disk_node
             && let Some(obstacle) = replica.early_drop_obstacle(view.env)
             && replica.partition().local_start() < replica.partition().high_watermark()
         {

@@ -42,16 +42,22 @@ impl OutageLogger {
         view: &View<'_>,
         has_connection_to: impl Fn(NodeId) -> bool,
     ) {
-        let lost = view.status.unreachable_nodes().filter(|(node, since)| {
+        let timed_out = view.status.unreachable_nodes().filter(|(node, since)| {
             view.image.node(*node).is_some() && view.now().since(*since) >= OUTAGE_DURATION_MIN
         });
-        let still_lost = self.unreachable_nodes.iter().copied();
-        let still_lost =
-            still_lost.filter(|node| view.image.node(*node).is_some() && !has_connection_to(*node));
-        let lost = lost.map(|(node, _)| node).chain(still_lost).collect_tree();
+        let still_lost = self
+            .unreachable_nodes
+            .iter()
+            .copied()
+            .filter(|node| view.image.node(*node).is_some() && !has_connection_to(*node));
+        let lost = timed_out
+            .map(|(node, _)| node)
+            .chain(still_lost)
+            .collect_tree();
+
         let voters: Vec<NodeId> = view.image.voters().iter().map(|voter| voter.node).collect();
-        for change in self.update(lost, &voters) {
-            self.log_event(change, &voters, view);
+        for event in self.update(lost, &voters) {
+            self.log_event(event, &voters, view);
         }
     }
 
@@ -67,12 +73,13 @@ impl OutageLogger {
             .difference(&lost)
             .copied()
             .map(OutageEvent::NodeOutageEnded);
-        let mut changes: Vec<OutageEvent> = ended.chain(started).collect();
-        let missing = voters.iter().filter(|node| lost.contains(node)).count();
-        let is_quorum_lost = missing > 0 && 2 * missing >= voters.len();
+        let mut events: Vec<OutageEvent> = ended.chain(started).collect();
+
+        let missing_count = voters.iter().filter(|node| lost.contains(node)).count();
+        let is_quorum_lost = missing_count > 0 && 2 * missing_count >= voters.len();
         match (self.is_quorum_lost, is_quorum_lost) {
-            (false, true) => changes.push(OutageEvent::QuorumLost),
-            (true, false) => changes.push(OutageEvent::QuorumRestored),
+            (false, true) => events.push(OutageEvent::QuorumLost),
+            (true, false) => events.push(OutageEvent::QuorumRestored),
             _ => {}
         }
 
@@ -80,12 +87,12 @@ impl OutageLogger {
             unreachable_nodes: lost,
             is_quorum_lost,
         };
-        changes
+        events
     }
 
     /// Writes the log line for an event. Nothing is logged for a node that has left the cluster.
-    fn log_event(&self, change: OutageEvent, voters: &[NodeId], view: &View<'_>) {
-        match change {
+    fn log_event(&self, event: OutageEvent, voters: &[NodeId], view: &View<'_>) {
+        match event {
             OutageEvent::NodeLost(node) => {
                 let endpoint = view.image.node(node).and_then(|node| node.peers.as_ref());
                 let address = endpoint.map(ToString::to_string).unwrap_or_default();
@@ -101,10 +108,11 @@ impl OutageLogger {
             }
             OutageEvent::NodeOutageEnded(_) => {}
             OutageEvent::QuorumLost => {
-                let missing = voters
+                let missing: Vec<String> = voters
                     .iter()
-                    .filter(|node| self.unreachable_nodes.contains(node));
-                let missing: Vec<String> = missing.map(|node| format!("node {node}")).collect();
+                    .filter(|node| self.unreachable_nodes.contains(node))
+                    .map(|node| format!("node {node}"))
+                    .collect();
                 tracing::error!(
                     offline = view.cluster_health().leaderless,
                     "the controller quorum is lost: of {} voters, this node can't reach {}. Topics and settings can't \

@@ -22,13 +22,12 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
 fn add_stale_assignments(view: &View<'_>, findings: &mut Findings) {
     for partition in view.image.topics().flat_map(|topic| topic.partitions()) {
         let group = partition.group;
-        let Some(configuration) = view
-            .consensus
-            .configuration(group)
-            .filter(|_| view.leads(group))
-        else {
+        let Some(configuration) = view.consensus.configuration(group) else {
             continue;
         };
+        if !view.leads(group) {
+            continue;
+        }
 
         let is_behind = match &partition.moving {
             Some(moving) => moving.epoch < configuration.epoch,

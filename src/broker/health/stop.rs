@@ -74,17 +74,23 @@ pub(crate) fn check_may_stop(
         let is_visible = may_describe(reports.image, &topic.name);
         let min_isr = topic.settings().min_insync_replicas as usize;
         for partition in topic.partitions() {
-            let has_replica = partition.members().any(|member| member.node == node);
+            if !partition.members().any(|member| member.node == node) {
+                continue;
+            }
+
             let replicas = partition.replica_nodes();
             let impact = match partition.moving {
-                _ if !has_replica => None,
                 Some(_) => Some(StopImpact::Reconfiguring),
                 None => stop_impact(reports, partition.group, &replicas, min_isr, node),
             };
-            if let Some(impact) = impact {
-                let name = is_visible.then(|| format!("{}-{}", topic.name, partition.index.0));
-                affected.entry(impact).or_default().push(name);
-            }
+            let Some(impact) = impact else { continue };
+
+            let name = if is_visible {
+                Some(format!("{}-{}", topic.name, partition.index.0))
+            } else {
+                None
+            };
+            affected.entry(impact).or_default().push(name);
         }
     }
 
@@ -140,10 +146,10 @@ fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopOb
             "the controller quorum is changing its members: try again soon".to_owned()
         }
     };
-    let is_by_design = impact.is_by_design();
+
     Some(StopObstacle {
         message,
-        is_by_design,
+        is_by_design: impact.is_by_design(),
     })
 }
 
@@ -176,8 +182,10 @@ fn stop_impact(
 
     // Any of them may become the leader, so assume the one that reaches the fewest others.
     let reachable_counts = in_sync.iter().map(|leader| {
-        let is_linked = |node: &&NodeId| reports.are_linked(group, *leader, **node);
-        in_sync.iter().filter(is_linked).count()
+        in_sync
+            .iter()
+            .filter(|node| reports.are_linked(group, *leader, **node))
+            .count()
     });
     let remaining = reachable_counts.min().unwrap_or(0);
 
@@ -194,10 +202,10 @@ fn stop_impact(
             replicas,
             min_isr,
         })
+    } else if leader_report.is_reconfiguring {
+        Some(StopImpact::Reconfiguring)
     } else {
-        leader_report
-            .is_reconfiguring
-            .then_some(StopImpact::Reconfiguring)
+        None
     }
 }
 
@@ -247,8 +255,11 @@ impl StopImpact {
 fn abbreviate_list(names: &[Option<String>]) -> String {
     let visible = names.iter().filter_map(Option::as_deref);
     let first = Vec::from_iter(visible.take(LISTED_PARTITIONS_MAX));
+    if first.is_empty() {
+        return "partitions that you may not describe".to_owned();
+    }
+
     match names.len() - first.len() {
-        _ if first.is_empty() => "partitions that you may not describe".to_owned(),
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }

@@ -49,10 +49,8 @@ pub(crate) fn partition_status(
 
     let settings = topic.settings().tiering;
     let state = partition.tier_state();
-    if !settings.is_enabled
-        && state.is_none_or(|state| state.rows().is_empty())
-        && replica.leftover_bytes() == 0
-    {
+    let has_objects = state.is_some_and(|state| !state.rows().is_empty());
+    if !settings.is_enabled && !has_objects && replica.leftover_bytes() == 0 {
         return None;
     }
 
@@ -80,10 +78,12 @@ pub(crate) fn partition_status(
         if status.health == TierHealth::Behind && failures.upload_error.is_some() {
             status.health = TierHealth::BucketError;
         }
-        let finding = upload_finding(&topic.name, &status, progress, replica, &failures);
-        status.findings.extend(finding);
+        if let Some(finding) = upload_finding(&topic.name, &status, progress, replica, &failures) {
+            status.findings.push(finding);
+        }
     }
 
+    // Records that consumers lack are graver than late uploads, so these findings go first.
     if let Some(unreadable) = &failures.unreadable {
         status.health = status.health.max(TierHealth::BucketError);
         let finding = unreadable_finding(view, &status, unreadable);
@@ -93,9 +93,10 @@ pub(crate) fn partition_status(
         status.health = TierHealth::ObjectLost;
         status.findings.insert(0, finding);
     }
-    status
-        .findings
-        .extend(leftover_finding(&topic.name, &status));
+
+    if let Some(finding) = leftover_finding(&topic.name, &status) {
+        status.findings.push(finding);
+    }
     Some(status)
 }
 
@@ -105,7 +106,11 @@ pub(crate) fn core_status(
     options: &TierOptions,
     bucket_error: Option<String>,
 ) -> TierStatus {
-    let owner = (view.core == METADATA_CORE).then_some(view.tier_owner);
+    let owner = if view.core == METADATA_CORE {
+        Some(view.tier_owner)
+    } else {
+        None
+    };
 
     TierStatus {
         is_read_only: options.is_read_only,
@@ -118,12 +123,16 @@ pub(crate) fn core_status(
 
 /// Returns the findings that concern no single partition.
 fn node_findings(owner: Option<&OwnerStatus>, bucket_error: Option<String>) -> Vec<TierFinding> {
-    let error = bucket_error.or_else(|| owner?.last_error().map(str::to_owned));
-    let mut findings = Vec::from_iter(error.map(|error| TierFinding {
-        kind: BUCKET_FAILING,
-        message: format!("requests to the bucket fail: {error}"),
-        command: None,
-    }));
+    let mut findings = Vec::new();
+
+    let owner_error = owner.and_then(OwnerStatus::last_error);
+    if let Some(error) = bucket_error.as_deref().or(owner_error) {
+        findings.push(TierFinding {
+            kind: BUCKET_FAILING,
+            message: format!("requests to the bucket fail: {error}"),
+            command: None,
+        });
+    }
 
     let Some(owner) = owner else {
         return findings;
@@ -210,7 +219,9 @@ fn upload_finding(
     failures: &BucketFailures<'_>,
 ) -> Option<TierFinding> {
     let index = status.key.partition.0;
-    let (cause, command) = match (status.health, progress.obstacle.as_ref().map(|(obstacle, _)| obstacle)) {
+    let obstacle = progress.obstacle.as_ref().map(|(obstacle, _)| obstacle);
+
+    let (cause, command) = match (status.health, obstacle) {
         (TierHealth::Ok, _) => return None,
         (_, Some(UploadObstacle::Bucket(error))) => (error.to_string(), None),
         (TierHealth::BucketError, _) => (failures.upload_error?.to_owned(), None),
@@ -231,11 +242,16 @@ fn upload_finding(
             }
         }
         (TierHealth::OpenTransaction, Some(UploadObstacle::OpenTransaction(start))) => (
-            format!("the transaction at offset {start} is still open. Its producer or its timeout ends it, unless it is hanging"),
+            format!(
+                "the transaction at offset {start} is still open. Its producer or its timeout ends \
+                 it, unless it is hanging"
+            ),
             // An abort by offset would also take records from a transaction that then commits.
             Some("corelog txn abort --hanging".to_owned()),
         ),
-        _ => ("no upload has failed. If the lag doesn't shrink, check the speed of the bucket and the network, and remote.log.manager.copy.max.bytes.per.second".to_owned(), None),
+        _ => (
+            "no upload has failed. If the lag doesn't shrink, check the speed of the bucket and \
+             the network, and remote.log.manager.copy.max.bytes.per.second".to_owned(), None),
     };
 
     let kind = match status.health {
@@ -255,8 +271,11 @@ fn upload_finding(
 
 /// Returns the offset after the corrupt records of a partition's only replica.
 fn unrepairable_end(replica: &Replica) -> Option<Offset> {
+    if !replica.assignment.is_sole_replica() {
+        return None;
+    }
+
     let partition = replica.partition();
     let corrupt = replica.maintenance.corrupt_above(partition.local_start())?;
-    let end = corrupt.end.min(partition.high_watermark());
-    replica.assignment.is_sole_replica().then_some(end)
+    Some(corrupt.end.min(partition.high_watermark()))
 }

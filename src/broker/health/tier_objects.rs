@@ -23,10 +23,10 @@ pub(super) fn lost_object_finding(
     replica: &Replica,
 ) -> Option<TierFinding> {
     let remote = status.start..status.local_start;
-    let losses = replica
+    let lost = replica
         .bucket_losses()
-        .filter_map(|lost| lost.within(&remote));
-    let lost = losses.min_by_key(|lost| lost.offsets.start)?;
+        .filter_map(|lost| lost.within(&remote))
+        .min_by_key(|lost| lost.offsets.start)?;
 
     let first = lost.offsets.start;
     let last = lost.offsets.end.plus(-1);

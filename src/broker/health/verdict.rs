@@ -126,8 +126,11 @@ impl<'a> NodeReports<'a> {
     /// Returns whether the cached leader of a group has responded, and yet no node claims the
     /// group. Leadership may have moved between two reports.
     pub(crate) fn is_leader_refuted(&self, group: GroupId, cached_leadership: Leadership) -> bool {
-        let has_responded = |node| self.reports.contains_key(&node);
-        self.leader_report(group).is_none() && cached_leadership.leader.is_some_and(has_responded)
+        let Some(cached_leader) = cached_leadership.leader else {
+            return false;
+        };
+
+        self.reports.contains_key(&cached_leader) && self.leader_report(group).is_none()
     }
 
     /// Computes the health of all nodes and partitions from the reports. `cached_leadership` is the
@@ -167,20 +170,19 @@ impl<'a> NodeReports<'a> {
 
     /// Returns whether the replicas of `group` on two nodes reach each other in both directions.
     pub(super) fn are_linked(&self, group: GroupId, first: NodeId, second: NodeId) -> bool {
-        let core = |node| core_of(group, self.image.node(node).map_or(1, |n| n.cores));
-        let is_broken = |reporter: NodeId, node: NodeId| {
-            let from = core(reporter);
-            let core = core(node);
-            self.broken_links.contains(&(
-                reporter,
-                CoreLink {
-                    local_core: from,
-                    peer_node: node,
-                    peer_core: core,
-                },
-            ))
+        !self.is_link_broken(group, first, second) && !self.is_link_broken(group, second, first)
+    }
+
+    /// Returns whether `reporter` can't reach the core of `group` on `peer_node`.
+    fn is_link_broken(&self, group: GroupId, reporter: NodeId, peer_node: NodeId) -> bool {
+        let core_on = |node| core_of(group, self.image.node(node).map_or(1, |node| node.cores));
+        let link = CoreLink {
+            local_core: core_on(reporter),
+            peer_node,
+            peer_core: core_on(peer_node),
         };
-        !is_broken(first, second) && !is_broken(second, first)
+
+        self.broken_links.contains(&(reporter, link))
     }
 
     /// Returns one problem per pair of nodes with a broken link. Links to a node that the local
@@ -195,20 +197,26 @@ impl<'a> NodeReports<'a> {
                     .insert(link.peer_core);
             }
         }
-        let findings = cores_by_link.into_iter().flat_map(|((reporter, node), cores)| {
+
+        let mut summaries = Vec::new();
+        for ((reporter, node), cores) in cores_by_link {
             let peers = self.image.node(node).and_then(|node| node.peers.as_ref());
-            let addresses = cores.iter().filter_map(|core| core_peer_address(peers?, *core));
-            let addresses: Vec<String> = addresses.collect();
+            let addresses: Vec<String> = cores
+                .iter()
+                .filter_map(|core| core_peer_address(peers?, *core))
+                .collect();
             let message = format!(
                 "it cannot reach node {node} at {}: check in the log of node {node} that it still has this address. If \
                  so, check the network and the firewalls between the two",
                 addresses.join(", ")
             );
-            let mut link_findings = Findings::default();
-            link_findings.set(LINK_DOWN, FindingSubject::Node, Finding::new(message));
-            link_findings.report(reporter, self.image)
-        });
-        findings.map(FindingSummary::from).collect()
+
+            let mut findings = Findings::default();
+            findings.set(LINK_DOWN, FindingSubject::Node, Finding::new(message));
+            let reported = findings.report(reporter, self.image);
+            summaries.extend(reported.into_iter().map(FindingSummary::from));
+        }
+        summaries
     }
 }
 

@@ -127,10 +127,14 @@ impl ResponseHeader {
 
 impl From<RawHeader> for ResponseHeader {
     fn from(header: RawHeader) -> Self {
-        let clock_ms = header.extension.as_slice().get_uint_le(EXTENSION_BYTES);
+        let steady_clock = match header.extension.as_slice().get_uint_le(EXTENSION_BYTES) {
+            0 => None,
+            clock_ms => Some(TimestampMs(clock_ms.cast_signed())),
+        };
+
         Self {
             kind: header.kind,
-            steady_clock: (clock_ms > 0).then_some(TimestampMs(clock_ms.cast_signed())),
+            steady_clock,
             slot: header.slot,
         }
     }

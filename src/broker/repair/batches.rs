@@ -52,19 +52,19 @@ pub(crate) fn start_repair(
 
     let has_only_learners =
         placement.is_sole_replica() && remote_voter_count(restored, cx.view.node) == 0;
+    let job = RepairBatchesJob {
+        restored: restored.clone(),
+        corrupt,
+        peer_nodes: placement
+            .remote_members
+            .iter()
+            .map(|member| member.node)
+            .collect(),
+        is_only_voter: placement.remote_members.is_empty() || has_only_learners,
+    };
+
     cx.state.fetching_batches.insert(restored.group);
-    cx.effects
-        .jobs
-        .push(Job::RepairBatches(Box::new(RepairBatchesJob {
-            restored: restored.clone(),
-            corrupt,
-            peer_nodes: placement
-                .remote_members
-                .iter()
-                .map(|member| member.node)
-                .collect(),
-            is_only_voter: placement.remote_members.is_empty() || has_only_learners,
-        })));
+    cx.effects.jobs.push(Job::RepairBatches(Box::new(job)));
 }
 
 /// Waits until the first attempts to fetch a group's corrupt batches have ended. A snapshot waits
@@ -90,7 +90,9 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, job: &RepairBatchesJob)
                     continue;
                 }
                 match fetch_batch(core, *node, group, batch).await {
-                    BatchFetchOutcome::Valid(entry) => drop(fetched.insert(batch.index, entry)),
+                    BatchFetchOutcome::Valid(entry) => {
+                        fetched.insert(batch.index, entry);
+                    }
                     BatchFetchOutcome::Missing => {}
                     BatchFetchOutcome::NoResponse => break,
                 }
@@ -166,30 +168,31 @@ async fn fetch_batch(
         let from = batch.offsets.start;
         let skip = data.len() as u64;
         let bytes = u32::try_from(batch.bytes - skip).unwrap_or(u32::MAX);
-        match fetch_bytes(
-            core,
-            node,
-            group,
-            SegmentRequest::Records { from, skip, bytes },
-        )
-        .await
-        {
+        let request = SegmentRequest::Records { from, skip, bytes };
+
+        match fetch_bytes(core, node, group, request).await {
             Ok(Some(piece)) if !piece.is_empty() => data.extend_from_slice(&piece),
             Ok(None) => return BatchFetchOutcome::NoResponse,
-            _ => return BatchFetchOutcome::Missing,
+            Ok(Some(_)) | Err(_) => return BatchFetchOutcome::Missing,
         }
     }
 
-    batch
-        .verified_entry(data.freeze())
-        .map_or(BatchFetchOutcome::Missing, BatchFetchOutcome::Valid)
+    match batch.verified_entry(data.freeze()) {
+        Some(entry) => BatchFetchOutcome::Valid(entry),
+        None => BatchFetchOutcome::Missing,
+    }
 }
 
 /// Puts the fetched entries back into the log, and has the shard restart the replica. Does nothing
 /// if the replica no longer waits for them.
 fn restore_batches(cx: &mut RepairContext<'_>, job: &RepairBatchesJob, entries: Vec<LogEntry>) {
     let mut restored = job.restored.clone();
-    if !awaits_repair(cx, restored.group) || !cx.log.restore_batches(restored.group, &entries) {
+    if !awaits_repair(cx, restored.group) {
+        return;
+    }
+
+    let is_restored = cx.log.restore_batches(restored.group, &entries);
+    if !is_restored {
         return;
     }
 
@@ -214,19 +217,21 @@ fn restore_batches(cx: &mut RepairContext<'_>, job: &RepairBatchesJob, entries: 
 async fn give_up_batches(core: &impl RepairDriver, job: &RepairBatchesJob, partition: &str) {
     let group = job.restored.group;
     let mut restored = job.restored.clone();
-    let lost = job.corrupt.iter().map(|batch| {
-        let end = LogPosition {
-            index: batch.index,
-            term: batch.term,
-            next_offset: batch.offsets.end,
-        };
-        (end, batch.bytes)
-    });
-    let lost: Vec<(LogPosition, u64)> = lost.collect();
-    let (Some(checkpoint), Some(&(last, _))) = (
-        checkpoint_after_lost_batches(&restored, &lost, core.rt().wall()),
-        lost.last(),
-    ) else {
+    let lost: Vec<(LogPosition, u64)> = job
+        .corrupt
+        .iter()
+        .map(|batch| {
+            let end = LogPosition {
+                index: batch.index,
+                term: batch.term,
+                next_offset: batch.offsets.end,
+            };
+            (end, batch.bytes)
+        })
+        .collect();
+
+    let checkpoint = checkpoint_after_lost_batches(&restored, &lost, core.rt().wall());
+    let (Some(checkpoint), Some(&(last, _))) = (checkpoint, lost.last()) else {
         return tracing::error!(
             partition,
             "partition takes no writes: the end of a transaction may be lost"
@@ -238,7 +243,9 @@ async fn give_up_batches(core: &impl RepairDriver, job: &RepairBatchesJob, parti
         if core.is_stopping() || !core.repair(|cx| is_still_needed(cx, job)) {
             return;
         }
-        if !std::mem::replace(&mut has_warned, true) {
+
+        if !has_warned {
+            has_warned = true;
             tracing::warn!(partition, "cannot skip the corrupt batches yet: {error}");
         }
         core.rt().sleep(RETRY_DELAY).await;

@@ -55,20 +55,23 @@ impl From<corelog_log::Error> for BlockRepairError {
 /// Whether another node has a voter of this partition. Learners don't count, because they may not
 /// have the records yet.
 pub(crate) fn has_remote_voters(view: &View<'_>, group: GroupId) -> bool {
-    let replica = view.replicas.get(&group);
-    let is_replicated = replica.is_some_and(|replica| !replica.assignment.is_sole_replica());
-    let is_remote = |voter: &RaftMember| voter.node != view.node;
-    is_replicated
-        && view
-            .consensus
-            .configuration(group)
-            .is_none_or(|configuration| {
-                let mut voters = configuration
-                    .voters
-                    .iter()
-                    .chain(&configuration.outgoing_voters);
-                voters.any(is_remote)
-            })
+    let Some(replica) = view.replicas.get(&group) else {
+        return false;
+    };
+    if replica.assignment.is_sole_replica() {
+        return false;
+    }
+
+    // While the group is not in consensus, its assignment decides.
+    let Some(configuration) = view.consensus.configuration(group) else {
+        return true;
+    };
+
+    configuration
+        .voters
+        .iter()
+        .chain(&configuration.outgoing_voters)
+        .any(|voter| voter.node != view.node)
 }
 
 /// Queues a corrupt range of a replicated partition for repair, and starts the group's repair task
@@ -88,6 +91,7 @@ pub(crate) fn start_repair(cx: &mut RepairContext<'_>, group: GroupId, range: Ra
         ranges.push(range);
     }
 
+    // A group has an entry for as long as its task runs, so only a new entry needs a task.
     if is_new {
         cx.effects.jobs.push(Job::RepairBlocks(group));
     }
@@ -136,15 +140,17 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
                 }
 
                 if failures >= REPAIR_ATTEMPTS_MAX {
+                    let may_rebuild = permanent_failures >= REPAIR_ATTEMPTS_MAX;
                     core.repair(|cx| {
                         let in_sync = in_sync_voters(&cx.view, group);
-                        cx.effects
-                            .consensus_inputs
-                            .extend(transfer_input(&cx.view, &in_sync, group));
-                        if permanent_failures >= REPAIR_ATTEMPTS_MAX {
-                            cx.effects
-                                .consensus_inputs
-                                .extend(rebuild_input(&cx.view, &in_sync, group));
+                        let inputs = &mut cx.effects.consensus_inputs;
+                        if let Some(transfer) = transfer_input(&cx.view, &in_sync, group) {
+                            inputs.push(transfer);
+                        }
+                        if may_rebuild
+                            && let Some(rebuild) = rebuild_input(&cx.view, &in_sync, group)
+                        {
+                            inputs.push(rebuild);
                         }
                     });
                 }
@@ -159,11 +165,10 @@ pub(crate) async fn run_repair(core: &impl RepairDriver, group: GroupId) {
 /// `None` ends the task: no range is left, or no other node has a voter.
 fn next_corrupt_range(cx: &mut RepairContext<'_>, group: GroupId) -> Option<Range<Offset>> {
     let can_repair = has_remote_voters(&cx.view, group);
-    let ranges = cx.state.corrupt_ranges.get_mut(&group);
-    let range = ranges.and_then(|ranges| {
-        ranges.retain(|_| can_repair);
-        ranges.first().cloned()
-    });
+    let range = match cx.state.corrupt_ranges.get(&group) {
+        Some(ranges) if can_repair => ranges.first().cloned(),
+        _ => None,
+    };
     if range.is_none() {
         cx.state.corrupt_ranges.remove(&group);
     }
@@ -193,8 +198,8 @@ async fn repair_range(
     may_combine: bool,
 ) -> Result<(), BlockRepairError> {
     for offsets in [range.clone(), range.start..Offset(i64::MAX)] {
-        let holes = core.log().find_holes(group, offsets).await;
-        for hole in holes? {
+        let holes = core.log().find_holes(group, offsets).await?;
+        for hole in holes {
             let is_needed = hole.is_needed;
             match fill_hole(core, group, hole, may_combine && is_needed).await {
                 // The other replicas may have removed these records. The next compaction finds the
@@ -257,6 +262,7 @@ async fn fill_hole(
         }
     }
 
+    // A node that has refused the whole range may still have parts of it intact.
     if may_combine
         && !refusing_nodes.is_empty()
         && let Some(bytes) = combine_from_replicas(core, group, &hole, &refusing_nodes).await
@@ -290,17 +296,16 @@ async fn combine_from_replicas(
         let is_complete = |piece: &Bytes| piece.len() == bytes as usize;
         let local = core.log().read_for_repair(group, from, skip, bytes).await;
         let mut piece = local.ok().filter(is_complete);
+
+        let request = SegmentRequest::Records { from, skip, bytes };
         for node in nodes {
-            if piece.is_none()
-                && let Ok(response) = fetch_bytes(
-                    core,
-                    *node,
-                    group,
-                    SegmentRequest::Records { from, skip, bytes },
-                )
-                .await
-            {
-                piece = Some(response?).filter(is_complete);
+            if piece.is_some() {
+                break;
+            }
+            match fetch_bytes(core, *node, group, request).await {
+                Ok(Some(fetched)) if is_complete(&fetched) => piece = Some(fetched),
+                Ok(Some(_)) | Err(_) => {}
+                Ok(None) => return None,
             }
         }
 
@@ -319,12 +324,16 @@ async fn combine_from_replicas(
 /// Returns the other nodes that have a replica of the group. The leader comes first, because it has
 /// all records.
 fn source_nodes(view: &View<'_>, group: GroupId) -> Vec<NodeId> {
-    let members = view
-        .consensus
-        .configuration(group)
-        .map(|configuration| configuration.members());
-    let nodes = members.into_iter().flatten().map(|member| member.node);
-    let mut nodes: Vec<NodeId> = nodes.filter(|node| *node != view.node).collect();
+    let Some(configuration) = view.consensus.configuration(group) else {
+        return Vec::new();
+    };
+
+    let mut nodes: Vec<NodeId> = configuration
+        .members()
+        .iter()
+        .map(|member| member.node)
+        .filter(|node| *node != view.node)
+        .collect();
 
     let leader = view.leadership(group).leader;
     nodes.cold_sort_by_key(|node| Some(*node) != leader);
@@ -369,12 +378,11 @@ pub(super) async fn fetch_bytes(
 
 /// Returns the voters on other nodes that are reachable and in sync.
 fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<RaftMember> {
-    let voters = view
-        .consensus
-        .configuration(group)
-        .map(|configuration| &configuration.voters);
-    let voters = voters.into_iter().flatten().copied();
-    let mut voters: Vec<RaftMember> = voters.collect();
+    let Some(configuration) = view.consensus.configuration(group) else {
+        return Vec::new();
+    };
+
+    let mut voters = configuration.voters.clone();
     let nodes: Vec<NodeId> = voters.iter().map(|voter| voter.node).collect();
     let missing = view.status.missing_replicas(group, &nodes);
 
@@ -391,7 +399,11 @@ fn transfer_input(
     in_sync: &[RaftMember],
     group: GroupId,
 ) -> Option<ConsensusInput> {
-    let successor = in_sync.first().filter(|_| view.leads(group))?;
+    if !view.leads(group) {
+        return None;
+    }
+
+    let successor = in_sync.first()?;
     Some(ConsensusInput::TransferLeadership {
         group,
         to: successor.id,
@@ -414,8 +426,12 @@ fn rebuild_input(
         && configuration.has_quorum(|voter| in_sync.contains(voter))
         && !configuration.is_joint()
         && !view.conditions.get(group).is_recovering();
+    if !is_safe {
+        return None;
+    }
+
     let reason = "its log is corrupt, and is rebuilt from the leader".to_owned();
-    is_safe.then_some(ConsensusInput::DiscardLog { group, reason })
+    Some(ConsensusInput::DiscardLog { group, reason })
 }
 
 #[cfg(test)]

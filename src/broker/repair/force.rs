@@ -75,11 +75,11 @@ pub(crate) fn remaining_replica(
         let is_leader = replica.partition().leading_epoch().is_some();
         is_leader && replica.assignment.is_sole_replica() && replica.check_health().is_err()
     });
-    if view.boot.is_complete() && view.owns(group) && !is_read_only {
-        Ok(describe_replica(view, log, group))
-    } else {
-        Err(Error::TimedOut)
+    if !view.boot.is_complete() || !view.owns(group) || is_read_only {
+        return Err(Error::TimedOut);
     }
+
+    Ok(describe_replica(view, log, group))
 }
 
 /// Returns the log range and the configuration of a local replica, or `None` if it is missing or

@@ -110,11 +110,10 @@ fn confirming_nodes(view: &View<'_>, key: PartitionKey) -> Option<(GroupId, Vec<
         TopicId::METADATA => (GroupId::METADATA, view.image.voters()),
         topic => {
             let partition = view.image.topic(topic)?.partition(key.partition)?;
-            let replicas = partition
-                .moving
-                .is_none()
-                .then_some(&partition.replicas[..]);
-            (partition.group, replicas.unwrap_or_default())
+            if partition.moving.is_some() {
+                return Some((partition.group, Vec::new()));
+            }
+            (partition.group, &partition.replicas[..])
         }
     };
 
@@ -136,11 +135,17 @@ async fn is_confirmed_by_quorum(core: &impl RepairDriver, key: PartitionKey, end
         let report = core
             .inspect_replica(*node, group, ReplicaInspection::HoldsLog(end))
             .await;
-        confirmations += usize::from(report.is_some_and(|report| report.holds_log));
+        if report.is_some_and(|report| report.holds_log) {
+            confirmations += 1;
+        }
+
         if 2 * confirmations > nodes.len() {
             // No other replica could repair an only one, so its checksums are verified first.
             let is_only_replica = nodes.len() == 1 && group != GroupId::METADATA;
-            return !is_only_replica || passes_scrub(core, *node, group).await;
+            if is_only_replica {
+                return passes_scrub(core, *node, group).await;
+            }
+            return true;
         }
     }
 
@@ -260,24 +265,36 @@ async fn try_delete(
         topic: kept.topic,
         partition: kept.partition,
     };
-    let group = core.repair(|cx| confirming_nodes(&cx.view, key));
-    let Some((group, _)) = group else {
+
+    let Some((group, _)) = core.repair(|cx| confirming_nodes(&cx.view, key)) else {
         // An unknown topic need not be deleted: the metadata of a recovered node may never have had
         // it.
-        let is_gone = is_deleted && core.log().delete_kept_log(kept, None).await.is_ok();
-        return (!is_gone && core.rt().core() == METADATA_CORE).then_some(FindingSubject::Node);
+        if is_deleted && let Ok(()) = core.log().delete_kept_log(kept, None).await {
+            return None;
+        }
+
+        // No core owns an unknown partition, so only the metadata core reports its log.
+        return match core.rt().core() {
+            METADATA_CORE => Some(FindingSubject::Node),
+            _ => None,
+        };
     };
     if !core.repair(|cx| cx.view.owns(group)) {
         return None;
     }
-    let is_gone = match core.log().kept_log_end(kept).await {
-        Ok(Some(end)) if !core.is_stopping() && is_confirmed_by_quorum(core, key, end).await => {
-            let deleted = core.log().delete_kept_log(kept, Some((group, end))).await;
-            deleted.is_ok()
-        }
-        _ => false,
+
+    let subject = FindingSubject::Group(group);
+    let Ok(Some(end)) = core.log().kept_log_end(kept).await else {
+        return Some(subject);
     };
-    (!is_gone).then_some(FindingSubject::Group(group))
+    if core.is_stopping() || !is_confirmed_by_quorum(core, key, end).await {
+        return Some(subject);
+    }
+
+    match core.log().delete_kept_log(kept, Some((group, end))).await {
+        Ok(()) => None,
+        Err(_) => Some(subject),
+    }
 }
 
 /// Builds the health warning for the kept logs at `paths`, with the shell command that deletes
@@ -285,9 +302,14 @@ async fn try_delete(
 fn kept_log_finding(paths: &[PathBuf]) -> Finding {
     let message = "an earlier log stays on the disk, because no quorum has confirmed that it has the same records. \
                `corelog log salvage` extracts them while the node is stopped. To give them up, delete the log's directories";
-    let quoted = paths.iter().map(|path| {
-        let path = path.to_string_lossy().replace('\'', r"'\''");
-        format!("'{path}'")
-    });
-    Finding::new(message).with_command(format!("rm -r {}", quoted.collect::<Vec<_>>().join(" ")))
+
+    let quoted_paths: Vec<String> = paths
+        .iter()
+        .map(|path| {
+            let escaped = path.to_string_lossy().replace('\'', r"'\''");
+            format!("'{escaped}'")
+        })
+        .collect();
+
+    Finding::new(message).with_command(format!("rm -r {}", quoted_paths.join(" ")))
 }

@@ -28,8 +28,11 @@ impl LeaderlessPartition {
     /// Returns the best replica to continue with if the majority is permanently lost. Returns
     /// `None` if a reachable node has not reported, or a normal election is possible.
     pub fn survivor(&self) -> Option<&RemainingReplica> {
-        let is_lost = self.silent_nodes.is_empty() && !self.can_elect();
-        self.replicas.first().filter(|_| is_lost)
+        if !self.silent_nodes.is_empty() || self.can_elect() {
+            return None;
+        }
+
+        self.replicas.first()
     }
 
     /// Whether no replica is left with which the partition could continue.
@@ -42,32 +45,37 @@ impl LeaderlessPartition {
     /// This uses the configuration of the voter with the most recent log. A learner may have a
     /// later configuration, but it never campaigns, and it doesn't vote for a shorter log.
     pub fn can_elect(&self) -> bool {
-        let has_state =
-            |remaining: &RemainingReplica| self.ids_with_state.contains(&remaining.replica.id);
-        // Gives `None` for a voter that is missing, or would refuse the candidate its vote.
-        let voter_loss = |voter: &RaftMember, candidate: &RemainingReplica| {
-            let remaining = self
-                .replicas
-                .iter()
-                .find(|remaining| remaining.replica == *voter)?;
-            let refuses = has_state(remaining) && remaining.last_entry > candidate.last_entry;
-            (!refuses).then(|| state_loss_of(remaining, has_state(remaining)))
-        };
-        let is_voter = |remaining: &RemainingReplica| {
+        let candidates = self.replicas.iter().filter(|remaining| {
             let configuration = &remaining.configuration;
-            configuration.voters.contains(&remaining.replica)
-                || configuration.outgoing_voters.contains(&remaining.replica)
+            let is_voter = configuration.voters.contains(&remaining.replica)
+                || configuration.outgoing_voters.contains(&remaining.replica);
+            is_voter && self.has_state(remaining)
+        });
+        let Some(best) = candidates.max_by_key(|remaining| remaining.last_entry) else {
+            return false;
         };
-        let candidates = self
+
+        best.configuration
+            .can_elect(|voter| self.voter_loss(voter, best))
+    }
+
+    /// Returns what `voter` has lost, or `None` if it is missing or would not vote for `candidate`.
+    fn voter_loss(&self, voter: &RaftMember, candidate: &RemainingReplica) -> Option<StateLoss> {
+        let remaining = self
             .replicas
             .iter()
-            .filter(|remaining| has_state(remaining) && is_voter(remaining));
-        candidates
-            .max_by_key(|remaining| remaining.last_entry)
-            .is_some_and(|best| {
-                best.configuration
-                    .can_elect(|voter| voter_loss(voter, best))
-            })
+            .find(|remaining| remaining.replica == *voter)?;
+
+        let has_state = self.has_state(remaining);
+        if has_state && remaining.last_entry > candidate.last_entry {
+            return None;
+        }
+
+        Some(state_loss_of(remaining, has_state))
+    }
+
+    fn has_state(&self, remaining: &RemainingReplica) -> bool {
+        self.ids_with_state.contains(&remaining.replica.id)
     }
 
     /// Adds the replicas that have responded, best first, and notes the nodes whose records would
@@ -84,11 +92,13 @@ impl LeaderlessPartition {
         });
 
         for (rank, (remaining, report)) in responses.into_iter().enumerate() {
+            // The partition continues with the first replica even if it is corrupt.
             if !report.has_state || report.is_corrupt && rank > 0 {
                 self.lost_nodes.push(remaining.replica.node);
             }
-            self.ids_with_state
-                .extend(report.has_state.then_some(remaining.replica.id));
+            if report.has_state {
+                self.ids_with_state.push(remaining.replica.id);
+            }
             self.replicas.push(remaining);
         }
 

@@ -83,8 +83,9 @@ impl RecoverableNode {
         journals: &'a [JournalId],
     ) -> BoxFuture<'a, Result<Self, String>> {
         Box::pin(async move {
-            let peeked = Log::open_read_only(rt.clone(), options, journals).await;
-            let (groups, log, is_incomplete) = peeked.map_err(|error| error.to_string())?;
+            let (groups, log, is_incomplete) = Log::open_read_only(rt.clone(), options, journals)
+                .await
+                .map_err(|error| error.to_string())?;
 
             let metadata = groups
                 .iter()
@@ -97,20 +98,20 @@ impl RecoverableNode {
 
             let entries = groups.iter().flat_map(|restored| &restored.entries);
             let unsettled_bytes = entries.map(|entry| entry.data.len() as u64).sum();
-            let without_data = |mut restored: RestoredGroup| {
+
+            let groups = groups.into_iter().map(|mut restored| {
                 let last_position = restored.entries.len().saturating_sub(1);
                 restored.entries = restored.entries.split_off(last_position);
-                restored
-                    .entries
-                    .iter_mut()
-                    .for_each(|last| last.data.clear());
+                if let Some(last) = restored.entries.last_mut() {
+                    last.data.clear();
+                }
                 (restored.group, restored)
-            };
+            });
 
             Ok(Self {
                 node,
                 image,
-                groups: groups.into_iter().map(without_data).collect_tree(),
+                groups: groups.collect_tree(),
                 is_incomplete,
                 unsettled_bytes,
                 is_forked,
@@ -126,30 +127,42 @@ impl RecoverableNode {
 
     /// Returns what the node has of each partition, ordered by topic and partition.
     pub fn partitions(&self) -> Vec<RecoverablePartition> {
-        let topics = self.image.topics();
-        let partitions = topics.flat_map(|topic| {
-            topic
-                .partitions()
-                .iter()
-                .map(move |partition| (topic, partition))
-        });
-        let recoverable = partitions.map(|(topic, partition)| {
-            let local_log = self.groups.get(&partition.group);
-            let nodes = || partition.members().map(|member| member.node);
-            let may_be_lost = || self.is_incomplete && nodes().any(|node| node == self.node);
-            RecoverablePartition {
-                topic: topic.name.clone(),
-                partition: partition.index,
-                offsets: local_log
-                    .map(|restored| restored.start.offset..restored.last().next_offset),
-                continues_at: self.offset_floor(topic, partition),
-                is_corrupt: local_log
-                    .map_or_else(may_be_lost, |restored| !restored.corruption.is_empty()),
-                other_nodes: nodes().filter(|node| *node != self.node).collect(),
-                is_tiered: self.image.was_ever_tiered(topic.id),
+        let mut recoverable = Vec::new();
+        for topic in self.image.topics() {
+            for partition in topic.partitions() {
+                recoverable.push(self.describe_partition(topic, partition));
             }
-        });
-        recoverable.collect()
+        }
+        recoverable
+    }
+
+    /// Returns what the node has of one partition.
+    fn describe_partition(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+    ) -> RecoverablePartition {
+        let local_log = self.groups.get(&partition.group);
+        let is_member = partition.members().any(|member| member.node == self.node);
+        let is_corrupt = match local_log {
+            Some(restored) => !restored.corruption.is_empty(),
+            // The replica may have been lost with a corrupt journal.
+            None => self.is_incomplete && is_member,
+        };
+
+        RecoverablePartition {
+            topic: topic.name.clone(),
+            partition: partition.index,
+            offsets: local_log.map(|restored| restored.start.offset..restored.last().next_offset),
+            continues_at: self.offset_floor(topic, partition),
+            is_corrupt,
+            other_nodes: partition
+                .members()
+                .map(|member| member.node)
+                .filter(|node| *node != self.node)
+                .collect(),
+            is_tiered: self.image.was_ever_tiered(topic.id),
+        }
     }
 
     /// Returns the offset to which a partition jumps, or `None` if it doesn't.
@@ -250,31 +263,38 @@ impl RecoverableNode {
         local_member: RaftMember,
         now: TimestampMs,
     ) -> Result<(), corelog_log::Error> {
-        let configurations = self
+        let last_epoch = self
             .groups
             .values()
-            .filter_map(|restored| restored.members.as_ref());
-        let epochs = configurations
-            .filter_map(|(_, members)| Some(Configuration::from_entry_data(members)?.epoch));
-        let replica_of = |group| Some(self.groups.get(&group)?.replica).filter(|id| *id != 0);
+            .filter_map(|restored| restored.members.as_ref())
+            .filter_map(|(_, members)| Configuration::from_entry_data(members))
+            .map(|configuration| configuration.epoch)
+            .max();
+        let replica_of = |group| match self.groups.get(&group)?.replica {
+            0 => None,
+            id => Some(id),
+        };
 
         let metadata = self.image.single_node_snapshot(
             cluster,
             local_member,
-            epochs.max().unwrap_or(0),
+            last_epoch.unwrap_or(0),
             self.offset_floors(),
             replica_of,
         );
         let mut image = MetadataImage::default();
         let _ = image.apply(&metadata);
-        let terms = self
+
+        let last_term = self
             .groups
             .values()
-            .map(|restored| restored.hard_state.term.0);
+            .map(|restored| restored.hard_state.term)
+            .max()
+            .unwrap_or(Term(0));
         let writer = RecoveryWriter {
             logs,
             groups: &self.groups,
-            term: Term(recovery_term(now, Term(terms.max().unwrap_or(0))).0 + 1),
+            term: Term(recovery_term(now, last_term).0 + 1),
             epoch: image.members_epoch(),
         };
         writer.set_unknown_aside(&image).await?;
@@ -282,16 +302,15 @@ impl RecoverableNode {
         let mut intact_groups = Vec::new();
         for topic in image.topics() {
             for partition in topic.partitions() {
-                if writer.groups.get(&partition.group).is_none() {
-                    let log = writer.log(partition.group);
+                let log = writer.log(partition.group);
+                if !self.groups.contains_key(&partition.group) {
                     let config = GroupConfig::default();
                     log.create_group(partition.group, topic.id, partition.index, config)?;
                 }
-                writer
-                    .log(partition.group)
-                    .unmark_forked(topic.id, partition.index)
-                    .await?;
-                if writer.recover_partition(partition)? {
+                log.unmark_forked(topic.id, partition.index).await?;
+
+                let is_intact = writer.recover_partition(partition)?;
+                if is_intact {
                     intact_groups.push(partition.group);
                 }
             }
@@ -322,16 +341,19 @@ async fn replay_metadata(
          `corelog log salvage`"
             .to_owned()
     };
-    let restored = restored.filter(|restored| restored.corruption.is_empty());
+
     let restored = restored.ok_or_else(lost_message)?;
+    if !restored.corruption.is_empty() {
+        return Err(lost_message());
+    }
 
     let mut image = MetadataImage::default();
     let mut deleted = DeletedTopics::default();
     let end = restored.last().index.next();
     let mut next = restored.start.index;
     while next < end {
-        let entries = log.read_entries(GroupId::METADATA, next, end, METADATA_READ_BYTES_MAX);
-        let entries = match entries.map_err(|error| error.to_string())? {
+        let read = log.read_entries(GroupId::METADATA, next, end, METADATA_READ_BYTES_MAX);
+        let entries = match read.map_err(|error| error.to_string())? {
             EntryRead::Ready(entries) => entries,
             EntryRead::Disk(plan) => plan.run(log).await.map_err(|error| error.to_string())?,
         };
@@ -344,7 +366,9 @@ async fn replay_metadata(
 
     // The log may be empty, because it was being rebuilt and had received nothing from the leader
     // yet.
-    image.cluster_id().ok_or_else(lost_message)?;
+    if image.cluster_id().is_none() {
+        return Err(lost_message());
+    }
     Ok(image)
 }
 
@@ -391,8 +415,10 @@ impl RecoveryWriter<'_> {
         let log = self.log(group);
         log.set_replica(group, local_member.id);
         log.set_lost_state(group, false);
-        let restored = self.groups.get(&group);
-        if let Some(restored) = restored.filter(|restored| !restored.corruption.is_empty()) {
+
+        if let Some(restored) = self.groups.get(&group)
+            && !restored.corruption.is_empty()
+        {
             let members = self.sole_voter_configuration(local_member).encode();
             log.force_term_and_members(
                 group,
@@ -401,8 +427,9 @@ impl RecoveryWriter<'_> {
             );
             return Ok(false);
         }
-        self.append_configuration(group, local_member, None)
-            .map(|()| true)
+
+        self.append_configuration(group, local_member, None)?;
+        Ok(true)
     }
 
     /// Returns the Raft configuration in which `local_member` is the only voter.
@@ -504,13 +531,14 @@ struct RecoveryCheckpoints {
 
 impl ProducerStateSource for RecoveryCheckpoints {
     fn checkpoint(&self, group: GroupId) -> Option<Checkpoint> {
-        let restored = self.groups.get(&group);
-        let restored = restored.filter(|_| group != GroupId::METADATA)?;
+        if group == GroupId::METADATA {
+            return None;
+        }
+        let restored = self.groups.get(&group)?;
+
         // Producers may have written more records, which only the lost nodes had.
-        Some(
-            RestoredPartition::from_log(restored, AckedDurability::MaybeLost, self.now)
-                .checkpoint(),
-        )
+        let partition = RestoredPartition::from_log(restored, AckedDurability::MaybeLost, self.now);
+        Some(partition.checkpoint())
     }
 
     /// Returns nothing. Only compaction calls this, and no group is configured for it during a

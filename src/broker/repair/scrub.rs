@@ -53,8 +53,11 @@ pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob
         && core.repair(|cx| !blocks::has_remote_voters(&cx.view, job.group));
 
     // No inspection verifies the journal, so an only replica must not depend on it.
-    let is_stored =
-        has_files && (!is_only_replica || settle_below(core, job.group, job.end.offset).await);
+    let is_stored = if has_files && is_only_replica {
+        settle_below(core, job.group, job.end.offset).await
+    } else {
+        has_files
+    };
 
     let needs_leader = core.repair(|cx| ends_in_bucket(&cx.view, job.group, job.end));
     let is_uploaded = needs_leader && is_confirmed_by_leader(core, job.group, job.end).await;
@@ -63,12 +66,11 @@ pub(crate) async fn confirm_on_disk(core: &impl RepairDriver, job: ConfirmLogJob
     core.repair(|cx| {
         let is_tier_intact = (is_uploaded || !ends_in_bucket(&cx.view, job.group, job.end))
             && !may_fill_gap(&cx.view, job.group, job.end);
-        let report = inspect(cx, job.group, ReplicaInspection::HoldsLog(job.end)).map(|report| {
-            InspectionResult {
-                holds_log: report.holds_log && is_stored && is_tier_intact,
-                ..report
-            }
-        });
+
+        let mut report = inspect(cx, job.group, ReplicaInspection::HoldsLog(job.end));
+        if let Some(report) = &mut report {
+            report.holds_log &= is_stored && is_tier_intact;
+        }
         cx.effects
             .reply(job.reply_to, ShardReply::Inspected(report));
     });
@@ -136,11 +138,16 @@ fn inspect(
     let is_corrupt = has_scrub_failed || stays_corrupt || cx.state.is_repairing(group);
 
     let is_intact = has_state && !is_corrupt && condition == ReplicaCondition::Serving;
+    let holds_log = match inspection {
+        ReplicaInspection::HoldsLog(end) => is_intact && cx.log.has_committed(group, end),
+        ReplicaInspection::State | ReplicaInspection::Scrub => false,
+    };
+
     Some(InspectionResult {
         has_state,
         is_corrupt,
         is_scrubbed: matches!(scrub, Some(ScrubStatus::Done { .. })),
-        holds_log: matches!(inspection, ReplicaInspection::HoldsLog(end) if is_intact && cx.log.has_committed(group, end)),
+        holds_log,
     })
 }
 
@@ -150,8 +157,10 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
     let rt = core.rt();
     let log = core.log();
     let epoch = core.repair(|cx| configuration_epoch(cx, group));
-    let stats = log.group_stats(group);
-    let (mut from, end) = stats.map_or((Offset(0), Offset(0)), |stats| (stats.start, stats.end));
+    let (mut from, end) = match log.group_stats(group) {
+        Some(stats) => (stats.start, stats.end),
+        None => (Offset(0), Offset(0)),
+    };
 
     // These batches are still in memory, so the log repairs them by itself.
     drop(log.scrub_placed(group).await);
@@ -164,13 +173,16 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
     }
 
     let deadline = rt.now() + REPAIR_WAIT_MAX;
-    let is_repairing = || core.repair(|cx| cx.state.is_repairing(group));
-    while is_repairing() && rt.now() < deadline && !core.is_stopping() {
+    while core.repair(|cx| cx.state.is_repairing(group))
+        && rt.now() < deadline
+        && !core.is_stopping()
+    {
         rt.sleep(POLL_INTERVAL).await;
     }
 
     let finished_at = rt.now();
     core.repair(|cx| {
+        // The status is gone if the log was replaced or removed during the scrub.
         if let Some(scrub) = cx.state.scrubs.get_mut(&group) {
             *scrub = ScrubStatus::Done {
                 finished_at,

@@ -16,8 +16,7 @@ use futures_lite::future::zip;
 use super::cx::RepairDriver;
 use crate::Error;
 use crate::remote::{PeerResponse, SegmentRequest, SegmentResponse};
-use crate::replication::window_reservation::{self, WindowReservation};
-use crate::replication::{RepairPayload, throttle};
+use crate::replication::{RepairPayload, throttle, window_reservation};
 use crate::step::job::{InstallSnapshotJob, ServeSegmentJob};
 use crate::step::message::ShardReply;
 use crate::view::View;
@@ -72,46 +71,55 @@ pub(crate) async fn serve(core: &impl RepairDriver, job: ServeSegmentJob) {
     };
 
     let rt = core.rt();
-    let mut turn = None;
-    let mut window_slot = None;
+    let mut ticket = None;
+    let mut reservation = None;
     let deadline = rt.now() + QUEUE_WAIT_MAX;
     if let SegmentRequest::Bytes(..) = job.request {
         // Keep compaction from replacing the segments during the transfer.
         core.log().delay_compaction(job.group);
-        let turn = turn.insert(throttle::resume_ticket(
+
+        let ticket = ticket.insert(throttle::resume_ticket(
             core,
             job.group,
             PIECE_BYTES_MAX.into(),
         ));
-        if timeout(rt, QUEUE_WAIT_MAX, turn.wait()).await.is_err() {
+        if timeout(rt, QUEUE_WAIT_MAX, ticket.wait()).await.is_err() {
             // Send no response. The requester retries, and keeps its position in the queue.
-            return turn.save_position();
+            return ticket.save_position();
         }
-        window_slot =
+
+        reservation =
             window_reservation::reserve_for_segment(core, job.group, node, PIECE_BYTES_MAX).await;
     }
-    let bytes_max = window_slot
-        .as_ref()
-        .map_or(PIECE_BYTES_MAX, WindowReservation::bytes_max);
-    let urgency = window_slot
-        .as_ref()
-        .map_or(Urgency::Awaited, WindowReservation::urgency);
+
+    let (bytes_max, urgency) = match &reservation {
+        Some(reservation) => (reservation.bytes_max(), reservation.urgency()),
+        None => (PIECE_BYTES_MAX, Urgency::Awaited),
+    };
+
     if let Some(result) = read_before_deadline(core, &job, node, bytes_max, urgency, deadline).await
     {
-        if let (Some(turn), Ok(SegmentResponse::Data(bytes))) = (&mut turn, &result) {
-            turn.record_sent(bytes.len() as u64);
+        if let Some(ticket) = &mut ticket
+            && let Ok(SegmentResponse::Data(bytes)) = &result
+        {
+            ticket.record_sent(bytes.len() as u64);
+
             // No request follows the empty piece that ends a segment.
-            if let Some(window_slot) = window_slot.as_mut().filter(|_| !bytes.is_empty()) {
-                window_slot
+            if !bytes.is_empty()
+                && let Some(reservation) = &mut reservation
+            {
+                reservation
                     .wait_to_send(RepairPayload::Segment, bytes.len() as u64)
                     .await;
             }
         }
+
         let result = result.map_err(|error| Error::Storage(error.to_string()));
         core.repair(|cx| cx.effects.reply(job.reply_to, ShardReply::Segment(result)));
     }
-    if let Some(window_slot) = window_slot {
-        window_slot.release();
+
+    if let Some(reservation) = reservation {
+        reservation.release();
     }
 }
 
@@ -157,8 +165,8 @@ async fn read_part(
         }
         SegmentRequest::Map(file) => log.segment_map_to_copy(group, file).await?,
         SegmentRequest::Bytes(file, position) => {
-            let read = log.read_segment_to_copy(group, file, position, bytes_max, urgency);
-            read.await?
+            log.read_segment_to_copy(group, file, position, bytes_max, urgency)
+                .await?
         }
         SegmentRequest::SpillFile(name) => match log.read_spill_file(group, name).await {
             // A crash left this file before any checkpoint named it, so the requester doesn't need
@@ -194,8 +202,10 @@ pub(super) async fn fetch(
 
     // The leader's log start may have advanced since it sent the snapshot.
     let start = job.snapshot.start.index;
-    let needed = segments.into_iter().filter(|file| file.last.index < start);
-    let needed: Vec<SegmentFile> = needed.collect();
+    let needed: Vec<SegmentFile> = segments
+        .into_iter()
+        .filter(|file| file.last.index < start)
+        .collect();
     if needed.last().map(|file| file.last) != Some(job.last_included()) {
         return Err(InstallError::Outdated);
     }

@@ -33,10 +33,7 @@ const FULL_DISK_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Builds a snapshot, and has consensus send it to a follower. If it gets lost, consensus requests
 /// another one.
 pub(crate) async fn send(core: &impl RepairDriver, job: SendSnapshotJob) {
-    let SendSnapshotJob {
-        group,
-        follower_id: to,
-    } = job;
+    let SendSnapshotJob { group, follower_id } = job;
 
     let boundary = match core.log().start_after_sealed(group).await {
         Some(boundary) => Ok(boundary),
@@ -62,18 +59,19 @@ pub(crate) async fn send(core: &impl RepairDriver, job: SendSnapshotJob) {
             }
             None => return,
         };
-        cx.effects
-            .consensus_inputs
-            .push(ConsensusInput::SendSnapshot {
-                group,
-                to,
-                snapshot: LogSnapshot {
-                    start,
-                    next_offset,
-                    state,
-                    configuration_entry: None,
-                },
-            });
+
+        let snapshot = LogSnapshot {
+            start,
+            next_offset,
+            state,
+            configuration_entry: None,
+        };
+        let input = ConsensusInput::SendSnapshot {
+            group,
+            to: follower_id,
+            snapshot,
+        };
+        cx.effects.consensus_inputs.push(input);
 
         // The log begins with a whole batch, and some of its records may have been deleted.
         if start.offset > next_offset {
@@ -131,9 +129,10 @@ fn detach(core: &impl RepairDriver, job: &mut InstallSnapshotJob) -> bool {
 pub(crate) async fn install(core: &impl RepairDriver, mut job: InstallSnapshotJob) {
     let group = job.group;
     let label = || core.repair(|cx| cx.view.label(group));
+    batches::wait_for_first_attempts(core, group).await;
+
     let mut last_logged = String::new();
     let mut pause = RETRY_DELAY_MIN;
-    batches::wait_for_first_attempts(core, group).await;
     while !core.is_stopping() {
         match replace_log(core, &mut job).await {
             Ok(()) => return core.repair(|cx| finish_install(cx, &job)),
@@ -179,8 +178,12 @@ pub(crate) async fn install(core: &impl RepairDriver, mut job: InstallSnapshotJo
 async fn wait_for_disk(core: &impl RepairDriver, job: &InstallSnapshotJob) {
     let deadline = core.rt().now() + FULL_DISK_WAIT_MAX;
     let has_segments = job.snapshot.start.offset < job.snapshot.next_offset;
-    let is_wanted = || !core.is_stopping() && !core.repair(|cx| is_cancelled(&cx.view, job));
-    while has_segments && core.log().is_stuck() && is_wanted() && core.rt().now() < deadline {
+
+    while has_segments && core.log().is_stuck() {
+        let is_wanted = !core.is_stopping() && !core.repair(|cx| is_cancelled(&cx.view, job));
+        if !is_wanted || core.rt().now() >= deadline {
+            return;
+        }
         core.rt().sleep(RETRY_DELAY_MIN).await;
     }
 }
@@ -211,7 +214,12 @@ async fn replace_log(
     if !detach(core, job) {
         return Err(InstallError::Outdated);
     }
-    let state = (group != GroupId::METADATA).then(|| job.snapshot.state.clone());
+
+    // The metadata has no producer state.
+    let state = match group {
+        GroupId::METADATA => None,
+        _ => Some(job.snapshot.state.clone()),
+    };
     let installed = core
         .log()
         .install_snapshot(group, start, next_offset, job.hard_state, state)
@@ -227,31 +235,35 @@ async fn replace_log(
 
 /// Gives up an outdated snapshot, so that the replica waits for another one from the leader.
 fn abandon_snapshot(cx: &mut RepairContext<'_>, job: &InstallSnapshotJob) {
-    let event = if job.is_detached {
-        new_partition_log(cx, job).map(RepairEvent::SnapshotAbandoned)
-    } else {
-        Some(RepairEvent::SnapshotPostponed(
-            job.group,
-            job.snapshot_number,
-        ))
-    };
-    cx.events.extend(event);
+    if !job.is_detached {
+        let event = RepairEvent::SnapshotPostponed(job.group, job.snapshot_number);
+        cx.events.push(event);
+    } else if let Some(restored) = new_partition_log(cx, job) {
+        cx.events.push(RepairEvent::SnapshotAbandoned(restored));
+    }
 }
 
 /// Has the shard restart the replica with its newly installed log.
 fn finish_install(cx: &mut RepairContext<'_>, job: &InstallSnapshotJob) {
-    let key = PartitionKey {
-        topic: TopicId::METADATA,
-        partition: Default::default(),
-    };
+    assert!(
+        job.is_detached,
+        "a group leaves consensus before a snapshot replaces its log"
+    );
+
     let installed = if job.group == GroupId::METADATA {
+        let key = PartitionKey {
+            topic: TopicId::METADATA,
+            partition: Default::default(),
+        };
         Some(Box::new(describe_new_log(cx.log, job, key)))
     } else {
         new_partition_log(cx, job)
     };
-    cx.events.extend(
-        installed.map(|installed| RepairEvent::SnapshotInstalled(installed, job.state_loss)),
-    );
+
+    if let Some(installed) = installed {
+        cx.events
+            .push(RepairEvent::SnapshotInstalled(installed, job.state_loss));
+    }
 }
 
 /// Describes a partition's log after the snapshot. Returns `None` if the replica that the snapshot
@@ -261,7 +273,11 @@ fn new_partition_log(
     job: &InstallSnapshotJob,
 ) -> Option<Box<RestoredGroup>> {
     let key = cx.view.replicas.get(&job.group)?.assignment.key;
-    (!is_cancelled(&cx.view, job)).then(|| Box::new(describe_new_log(cx.log, job, key)))
+    if is_cancelled(&cx.view, job) {
+        return None;
+    }
+
+    Some(Box::new(describe_new_log(cx.log, job, key)))
 }
 
 /// Describes the log after the snapshot, in the form in which the startup scan would find it.

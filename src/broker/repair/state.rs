@@ -62,12 +62,16 @@ impl RepairState {
         now: Monotonic,
     ) -> Option<ScrubStatus> {
         let scrub = *self.scrubs.get(&group)?;
-        if let ScrubStatus::Done {
+        let ScrubStatus::Done {
             finished_at, epoch, ..
         } = scrub
-            && (now.since(finished_at) > SCRUB_VALID_FOR
-                || current_epoch.is_some() && current_epoch != epoch)
-        {
+        else {
+            return Some(scrub);
+        };
+
+        let has_expired = now.since(finished_at) > SCRUB_VALID_FOR;
+        let is_reconfigured = current_epoch.is_some() && current_epoch != epoch;
+        if has_expired || is_reconfigured {
             self.forget_scrub(group);
             return None;
         }

@@ -48,6 +48,7 @@ pub(super) fn may_fill_gap(view: &View<'_>, group: GroupId, end: LogEnd) -> bool
         return false;
     };
 
+    // The bucket is intact up to the first offset that no row covers, or whose object is lost.
     let start = partition.topic_start();
     let mut intact_end = start;
     let rows = state.patched_rows();

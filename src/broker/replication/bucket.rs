@@ -89,8 +89,8 @@ impl TokenBucket {
 
         let owed = position
             .saturating_add(self.debt_bytes)
-            .saturating_sub(self.paid_bytes);
-        let owed = owed.saturating_sub(rate / BURST_DIVISOR);
+            .saturating_sub(self.paid_bytes)
+            .saturating_sub(rate / BURST_DIVISOR);
         Duration::from_secs_f64(owed as f64 / rate as f64)
     }
 }

@@ -28,10 +28,11 @@ pub(crate) async fn run(core: &impl ReplicationDriver, job: CatchUpJob) {
         });
         return deliver_entries(core, &job, Vec::new());
     }
-    let is_throttled =
-        |node| core.step_replication(|cx| throttle::may_throttle(&cx.view, group, node));
+
     let mut ticket = None;
-    if waiting_follower(core, &job).is_some_and(is_throttled) {
+    if let Some(node) = waiting_follower(core, &job)
+        && core.step_replication(|cx| throttle::may_throttle(&cx.view, group, node))
+    {
         ticket = Some(throttle::acquire_ticket(core, group, job.bytes_max.into()).await);
     }
 
@@ -71,14 +72,14 @@ fn waiting_follower(core: &impl ReplicationDriver, job: &CatchUpJob) -> Option<N
         if nodes.len() < 2 {
             return nodes.first().copied();
         }
-        let window_bytes = |node: &NodeId| {
+
+        nodes.into_iter().min_by_key(|node| {
             if throttle::may_yield(&cx.view, job.group, *node) {
                 cx.state.yielding.window_bytes_to(*node).unwrap_or(u64::MAX)
             } else {
                 0
             }
-        };
-        nodes.into_iter().min_by_key(window_bytes)
+        })
     })
 }
 

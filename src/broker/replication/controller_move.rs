@@ -41,25 +41,28 @@ impl ControllerMove {
             .iter()
             .flat_map(|(_, report)| &report.reachable_nodes)
             .collect_tree();
-        let reaches_all = |report: &WitnessReport| {
-            live_nodes
-                .iter()
-                .all(|node| report.reachable_nodes.contains(node))
-        };
-        let mut candidates = reports
+
+        let successor = reports
             .iter()
-            .filter(|(_, report)| !live_nodes.is_empty() && reaches_all(report));
-        let Some(successor) =
-            candidates.find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node))
-        else {
+            .filter(|(_, report)| {
+                let reaches_all = live_nodes
+                    .iter()
+                    .all(|node| report.reachable_nodes.contains(node));
+                !live_nodes.is_empty() && reaches_all
+            })
+            .find_map(|(node, _)| voters.iter().find(|voter| voter.node == *node));
+        let Some(successor) = successor else {
             // Cancel a pending move, but keep the longer pause that follows an attempt.
             self.due_at.take_if(|due| *due <= now + LINK_DOWN_TIME_MIN);
             return None;
         };
-        let is_due = *self.due_at.get_or_insert(now + LINK_DOWN_TIME_MIN) <= now;
-        if is_due {
-            self.due_at = Some(now + MOVE_RETRY_INTERVAL);
+
+        let due_at = *self.due_at.get_or_insert(now + LINK_DOWN_TIME_MIN);
+        if now < due_at {
+            return None;
         }
-        is_due.then_some(*successor)
+
+        self.due_at = Some(now + MOVE_RETRY_INTERVAL);
+        Some(*successor)
     }
 }

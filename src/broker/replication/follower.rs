@@ -25,29 +25,34 @@ pub(crate) fn admit(
     if let Some((node, load)) = message.sender_load() {
         yielding.record_peer_load(node, load);
     }
-    if let Some(previous_index) = message.appends_after() {
-        // A failed log accepts nothing, so entries would pile up in consensus.
-        if cx.view.conditions.get(group).has_failed() {
-            return None;
-        }
-        if group != GroupId::METADATA {
-            // No producer waits for entries that were committed before they were sent.
-            if message.is_committed() {
-                yielding.record_repair_received();
-            } else {
-                yielding.record_follower_append(message.entry_bytes());
-                log.record_producer();
-            }
-        }
-        if group != GroupId::METADATA && !log.admits_follower_append(group, previous_index) {
-            message.drop_entries();
+
+    let Some(previous_index) = message.appends_after() else {
+        return Some(ConsensusInput::Peer(message));
+    };
+
+    // A failed log accepts nothing, so entries would pile up in consensus.
+    if cx.view.conditions.get(group).has_failed() {
+        return None;
+    }
+
+    if group != GroupId::METADATA {
+        // No producer waits for entries that were committed before they were sent.
+        if message.is_committed() {
+            yielding.record_repair_received();
+        } else {
+            yielding.record_follower_append(message.entry_bytes());
+            log.record_producer();
         }
 
-        // A follower with a full disk is sent only what a quorum needs. A long catch-up must still
-        // leave disk space for settling.
-        if message.is_committed() {
-            message.limit_batches(log.bytes_until_low());
+        if !log.admits_follower_append(group, previous_index) {
+            message.drop_entries();
         }
+    }
+
+    // A follower with a full disk is sent only what a quorum needs. A long catch-up must still
+    // leave disk space for settling.
+    if message.is_committed() {
+        message.limit_batches(log.bytes_until_low());
     }
 
     Some(ConsensusInput::Peer(message))

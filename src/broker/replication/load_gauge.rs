@@ -50,10 +50,10 @@ impl ProducerLoadGauge {
             self.add_baseline_sample(load.flush_p90);
             return ProducerLoad::Normal;
         }
-        let allowed = self
-            .baseline()
-            .map(|baseline| baseline * FLUSH_TIME_PERCENT_MAX / 100);
-        if allowed.is_some_and(|allowed| load.flush_p90 <= allowed) {
+
+        if let Some(baseline) = self.baseline()
+            && load.flush_p90 <= baseline * FLUSH_TIME_PERCENT_MAX / 100
+        {
             self.score = self.score.saturating_sub(1);
             return ProducerLoad::Normal;
         }
@@ -77,10 +77,13 @@ impl ProducerLoadGauge {
     /// Returns the baseline flush time, which is the upper quartile of the samples. `None` while
     /// there are too few.
     pub(super) fn baseline(&self) -> Option<Duration> {
+        if self.baseline_samples.len() < BASELINE_SAMPLES_MIN {
+            return None;
+        }
+
         let mut samples = Vec::from(self.baseline_samples.clone());
         samples.sort_unstable();
-        let upper_quartile = samples.get(samples.len() * 3 / 4).copied();
-        upper_quartile.filter(|_| samples.len() >= BASELINE_SAMPLES_MIN)
+        Some(samples[samples.len() * 3 / 4])
     }
 }
 

@@ -73,18 +73,22 @@ impl PreferredLeaderBalancer {
         }
 
         self.0.retain(|node, history| {
-            let is_eligible = by_node.contains_key(node);
-            history.eligible_since.take_if(|_| !is_eligible);
+            if by_node.contains_key(node) {
+                return true;
+            }
+            history.eligible_since = None;
+
             // Replicas on a full disk lag now and then. That must neither end a backoff nor shorten
             // the next one.
-            is_eligible
-                || now < history.transferred_at.max(history.backoff_until) + HISTORY_RETENTION
+            now < history.transferred_at.max(history.backoff_until) + HISTORY_RETENTION
         });
-        let transfers = by_node.into_iter().flat_map(|(node, candidates)| {
+
+        let mut transfers = Vec::new();
+        for (node, candidates) in by_node {
             let history = self.0.entry(node).or_default();
-            history.next_transfers(now, candidates)
-        });
-        transfers.collect()
+            transfers.extend(history.next_transfers(now, candidates));
+        }
+        transfers
     }
 }
 
@@ -126,17 +130,17 @@ impl TransferHistory {
 
 /// Returns the preferred leaders that could take over a partition from this core now.
 pub(super) fn transfer_candidates(view: &View<'_>) -> Vec<(GroupId, RaftMember)> {
-    let replicated = view
-        .replicas
+    view.replicas
         .values()
-        .filter(|replica| !replica.assignment.is_sole_replica());
-    let candidates = replicated.filter_map(|replica| eligible_preferred_leader(view, replica));
-    candidates.collect()
+        .filter(|replica| !replica.assignment.is_sole_replica())
+        .filter_map(|replica| eligible_preferred_leader(view, replica))
+        .collect()
 }
 
 /// Returns the preferred replica of a partition that `replica` leads in its stead, if it is in sync
 /// and its node is active.
 fn eligible_preferred_leader(view: &View<'_>, replica: &Replica) -> Option<(GroupId, RaftMember)> {
+    // Only a leader has a leading epoch.
     replica.partition().leading_epoch()?;
 
     let group = replica.assignment.group;
@@ -156,7 +160,11 @@ fn eligible_preferred_leader(view: &View<'_>, replica: &Replica) -> Option<(Grou
         && !status.is_recovering
         && !status.is_corrupt
         && !status.is_disk_stuck;
-    is_in_sync.then_some((group, preferred))
+    if !is_in_sync {
+        return None;
+    }
+
+    Some((group, preferred))
 }
 
 #[cfg(test)]

@@ -28,11 +28,11 @@ impl ReassignmentReports {
 
         let mut due = Vec::new();
         for (group, request) in completed {
-            if self
-                .0
-                .get(&group)
-                .is_none_or(|reported_at| now.since(*reported_at) >= REPORT_RETRY_INTERVAL)
-            {
+            let is_due = match self.0.get(&group) {
+                Some(reported_at) => now.since(*reported_at) >= REPORT_RETRY_INTERVAL,
+                None => true,
+            };
+            if is_due {
                 self.0.insert(group, now);
                 due.push(request);
             }
@@ -44,29 +44,32 @@ impl ReassignmentReports {
 /// Returns a report for each reassignment that has reached its target in a group that this core
 /// leads.
 fn completed_reassignments(view: &View<'_>) -> Vec<(GroupId, AdminRequest)> {
-    let moves = view.image.moves();
-    let completed =
-        moves.filter(|(_, partition, moving)| has_reached_target(view, partition.group, moving));
-    let reports = completed.map(|(topic, partition, moving)| {
+    let mut reports = Vec::new();
+    for (topic, partition, moving) in view.image.moves() {
+        if !has_reached_target(view, partition.group, moving) {
+            continue;
+        }
+
         let request = AdminRequest::CompleteReassignment {
             topic: topic.id,
             partition: partition.index,
             replicas: moving.target.clone(),
             epoch: moving.epoch,
         };
-        (partition.group, request)
-    });
-    reports.collect()
+        reports.push((partition.group, request));
+    }
+    reports
 }
 
 /// Returns whether this core leads `group`, and its voters are exactly the target of the
 /// reassignment.
 fn has_reached_target(view: &View<'_>, group: GroupId, moving: &PartitionMove) -> bool {
-    let replica = view.replicas.get(&group);
-    let Some(replica) = replica.filter(|replica| replica.partition().leading_epoch().is_some())
-    else {
+    let Some(replica) = view.replicas.get(&group) else {
         return false;
     };
+    if replica.partition().leading_epoch().is_none() {
+        return false;
+    }
 
     if view.conditions.get(group) == ReplicaCondition::ReadOnly {
         // A read-only replica has no Raft engine that could change the members. But it is the only
@@ -75,14 +78,13 @@ fn has_reached_target(view: &View<'_>, group: GroupId, moving: &PartitionMove) -
         let id = replica.assignment.replica_id;
         return moving.target == [RaftMember { node, id }];
     }
-    view.consensus
-        .configuration(group)
-        .is_some_and(|configuration| {
-            let is_target = configuration.voters.len() == moving.target.len()
-                && moving
-                    .target
-                    .iter()
-                    .all(|member| configuration.voters.contains(member));
-            configuration.is_final && configuration.epoch == moving.epoch && is_target
-        })
+
+    let Some(configuration) = view.consensus.configuration(group) else {
+        return false;
+    };
+    let voters = &configuration.voters;
+    let is_target = voters.len() == moving.target.len()
+        && moving.target.iter().all(|member| voters.contains(member));
+
+    configuration.is_final && configuration.epoch == moving.epoch && is_target
 }

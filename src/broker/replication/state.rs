@@ -43,13 +43,15 @@ impl ReplicationState {
     /// or expired pieces.
     pub(crate) fn tick(&mut self, view: &View<'_>, log: &Log) {
         if let Some(users) = self.yielding.end_interval(view.now()) {
-            let count_senders = |node| throttle::sender_count(view, &mut self.throttles, node);
-            self.yielding
-                .adjust_windows(log.exchange_load(users), count_senders);
+            let load = log.exchange_load(users);
+            self.yielding.adjust_windows(load, |node| {
+                throttle::sender_count(view, &mut self.throttles, node)
+            });
             if view.image.feature_level() >= LEVEL_OF_SAFETY_RULES {
                 self.reported_load = self.yielding.local_load();
             }
 
+            // Check each waiting read again, because producers may now wait for its replica.
             self.windows.retain_waiting(|node, group| {
                 self.yielding.record_repair_sent(group);
                 throttle::may_yield(view, group, node)

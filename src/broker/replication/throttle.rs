@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use corelog_base::{CollectTree, CoreId, GroupId, NodeId, RaftMember};
 use corelog_cluster::core_of;
-use corelog_consensus::{Configuration, RaftStatus};
+use corelog_consensus::Configuration;
 
 use super::bucket::{QueuePositions, ReplicationThrottles, ThrottleScope, ThrottleUsage};
-use super::cx::ReplicationDriver;
+use super::cx::{ReplicationContext, ReplicationDriver};
 use crate::api::PartitionKey;
 use crate::view::View;
 
@@ -42,24 +42,30 @@ impl<D: ReplicationDriver> ThrottleTicket<'_, D> {
     pub(crate) async fn wait(&mut self) {
         let core = self.core;
         while !core.is_stopping() {
-            let wait = core.step_replication(|cx| {
-                let now = cx.view.now();
-                let throttles = &mut cx.state.throttles;
-                let rates = applicable_rates(&cx.view, throttles, self.group);
-                let waits = rates.into_iter().map(|(scope, rate)| {
-                    let bucket = throttles.buckets.entry(scope).or_default();
-                    let position = self.positions.entry(scope);
-                    let position =
-                        *position.or_insert_with(|| bucket.reserve(now, self.usage.reserved_bytes));
-                    bucket.wait_time(now, rate, position)
-                });
-                waits.max().unwrap_or_default()
-            });
+            let wait = core.step_replication(|cx| self.wait_time(cx));
             if wait.is_zero() {
                 break;
             }
             core.rt().sleep(wait.min(RATE_RECHECK_INTERVAL)).await;
         }
+    }
+
+    /// Returns the longest wait among the rates that apply now. Joins the queue of each token
+    /// bucket in which this ticket has no position yet.
+    fn wait_time(&mut self, cx: &mut ReplicationContext<'_>) -> Duration {
+        let now = cx.view.now();
+        let throttles = &mut cx.state.throttles;
+
+        let mut longest = Duration::ZERO;
+        for (scope, rate) in applicable_rates(&cx.view, throttles, self.group) {
+            let bucket = throttles.buckets.entry(scope).or_default();
+            let position = *self
+                .positions
+                .entry(scope)
+                .or_insert_with(|| bucket.reserve(now, self.usage.reserved_bytes));
+            longest = longest.max(bucket.wait_time(now, rate, position));
+        }
+        longest
     }
 
     /// Records that `bytes` were sent under this reservation.
@@ -114,11 +120,10 @@ pub(super) async fn acquire_ticket<D: ReplicationDriver>(
     group: GroupId,
     bytes: u64,
 ) -> ThrottleTicket<'_, D> {
-    let positions = QueuePositions::new();
     let mut ticket = ThrottleTicket {
         core,
         group,
-        positions,
+        positions: QueuePositions::new(),
         usage: ThrottleUsage::new(bytes),
     };
 
@@ -177,16 +182,20 @@ pub(super) fn may_yield(view: &View<'_>, group: GroupId, node: NodeId) -> bool {
     let Some((key, lagging)) = throttleable_nodes(view, group) else {
         return false;
     };
-    let voters = view
-        .consensus
-        .configuration(group)
-        .map(|configuration| &configuration.voters);
-    let voters = voters.map_or(&[][..], Vec::as_slice);
-    let keeps_up =
-        |voter: &&RaftMember| !lagging.contains(&voter.node) && view.can_reach(voter.node);
+
+    let voters: &[RaftMember] = match view.consensus.configuration(group) {
+        Some(configuration) => &configuration.voters,
+        None => &[],
+    };
+    let in_sync_count = voters
+        .iter()
+        .filter(|voter| !lagging.contains(&voter.node) && view.can_reach(voter.node))
+        .count();
     let min_isr = view.image.topic_settings(key.topic).min_insync_replicas as usize;
-    let has_min_isr = voters.iter().filter(keeps_up).count() >= min_isr.min(voters.len());
-    lagging.contains(&node) && (has_min_isr || voters.iter().all(|voter| voter.node != node))
+
+    let has_min_isr = in_sync_count >= min_isr.min(voters.len());
+    let is_voter = voters.iter().any(|voter| voter.node == node);
+    lagging.contains(&node) && (has_min_isr || !is_voter)
 }
 
 /// Divides `rate` among `cores`, but returns at least [`CORE_BYTES_PER_SECOND_MIN`].
@@ -200,26 +209,29 @@ fn throttleable_nodes(view: &View<'_>, group: GroupId) -> Option<(PartitionKey, 
     let key = view.replicas.get(&group)?.assignment.key;
     let lag_max = view.image.broker_settings().replica_lag_time_max;
     let statuses = view.consensus.voter_statuses(group, view.now(), lag_max);
-    let is_behind = |status: &&RaftStatus| {
-        status.out_of_sync_since.is_some() || status.rejoining_since.is_some()
-    };
     let mut lagging: Vec<NodeId> = statuses
         .iter()
-        .filter(is_behind)
+        .filter(|status| status.out_of_sync_since.is_some() || status.rejoining_since.is_some())
         .map(|status| status.member.node)
         .collect();
 
     let configuration = view.consensus.configuration(group)?;
-    let absent = statuses.iter().filter(|status| status.is_unreachable);
-    let unavailable = absent
+    let unavailable: Vec<NodeId> = statuses
+        .iter()
+        .filter(|status| status.is_unreachable)
         .map(|status| status.member.node)
-        .chain(lagging.iter().copied());
-    if are_needed_for_quorum(configuration, &unavailable.collect::<Vec<_>>()) {
+        .chain(lagging.iter().copied())
+        .collect();
+    if are_needed_for_quorum(configuration, &unavailable) {
         return None;
     }
 
     lagging.extend(configuration.learners.iter().map(|learner| learner.node));
-    (!lagging.is_empty()).then_some((key, lagging))
+    if lagging.is_empty() {
+        return None;
+    }
+
+    Some((key, lagging))
 }
 
 /// Returns whether the group has no quorum without `nodes`.
@@ -259,20 +271,22 @@ fn count_senders(view: &View<'_>) -> BTreeMap<NodeId, u64> {
     };
 
     for (group, lagging) in view.status.all_out_of_sync() {
-        lagging
-            .iter()
-            .for_each(|replica| add_sender(group, replica.node));
+        for replica in lagging {
+            add_sender(group, replica.node);
+        }
     }
 
     for (_, partition, moving) in view.image.moves() {
-        let added = moving.target.iter();
-        let added = added.filter(|member| !partition.replicas.contains(member));
-        added.for_each(|member| add_sender(partition.group, member.node));
+        for member in &moving.target {
+            if !partition.replicas.contains(member) {
+                add_sender(partition.group, member.node);
+            }
+        }
     }
-    let count = |sending_cores: BTreeSet<_>| u64::try_from(sending_cores.len()).unwrap_or(u64::MAX);
-    let senders = senders.into_iter();
+
     senders
-        .map(|(node, sending_cores)| (node, count(sending_cores)))
+        .into_iter()
+        .map(|(node, sending_cores)| (node, sending_cores.len() as u64))
         .collect_tree()
 }
 

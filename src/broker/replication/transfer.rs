@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, Monotonic, RaftMember};
+use corelog_base::{GroupId, Monotonic};
 use corelog_consensus::ConsensusInput;
 
 use super::cx::{ReplicationContext, ReplicationDriver};
@@ -65,7 +65,7 @@ pub(crate) async fn run(
 ) -> bool {
     let groups: Vec<GroupId> = transfers.iter().map(|(group, _)| *group).collect();
     let rt = core.rt();
-    let started_at = core.rt().now();
+    let started_at = rt.now();
 
     core.step_replicas(&groups, |replica, _| replica.begin_transfer());
     while rt.now().since(started_at) < TRANSFER_TIMEOUT && count_moved(core, &groups) < groups.len()
@@ -80,29 +80,34 @@ pub(crate) async fn run(
 
 /// Returns the partitions that this core leads and that have a voter on another node.
 fn transferable_groups(view: &View<'_>) -> Vec<GroupId> {
-    let replicated = view
-        .replicas
-        .values()
-        .filter(|replica| !replica.assignment.is_sole_replica());
-    let has_remote_voter = |group: &GroupId| {
-        let is_remote = |voter: &RaftMember| voter.node != view.node;
-        let configuration = view.consensus.configuration(*group);
-        configuration.is_some_and(|configuration| configuration.voters.iter().any(is_remote))
-    };
-    let groups = replicated.map(|replica| replica.assignment.group);
+    let mut groups = Vec::new();
+    for replica in view.replicas.values() {
+        if replica.assignment.is_sole_replica() {
+            continue;
+        }
+
+        let group = replica.assignment.group;
+        if let Some(configuration) = view.consensus.configuration(group)
+            && configuration
+                .voters
+                .iter()
+                .any(|voter| voter.node != view.node)
+            && view.leads(group)
+        {
+            groups.push(group);
+        }
+    }
     groups
-        .filter(has_remote_voter)
-        .filter(|group| view.leads(*group))
-        .collect()
 }
 
 /// Returns how many of `groups` another node leads.
 fn count_moved(core: &impl ReplicationDriver, groups: &[GroupId]) -> usize {
     core.step_replication(|cx| {
-        let leaders = groups
+        groups
             .iter()
-            .filter_map(|group| cx.view.leadership(*group).leader);
-        leaders.filter(|leader| *leader != cx.view.node).count()
+            .filter_map(|group| cx.view.leadership(*group).leader)
+            .filter(|leader| *leader != cx.view.node)
+            .count()
     })
 }
 
@@ -116,16 +121,18 @@ fn request_transfers(
 ) {
     let view = cx.view;
     let has_drain_timed_out = view.now().since(started_at) > DRAIN_TIMEOUT;
-    let ready = transfers.iter().filter(|(group, _)| {
-        let replica = view.replicas.get(group);
+
+    for &(group, successor) in transfers {
+        let replica = view.replicas.get(&group);
         let may_transfer =
             has_drain_timed_out || replica.is_none_or(|replica| replica.is_drained());
-        may_transfer && view.leads(*group)
-    });
-    cx.effects
-        .consensus_inputs
-        .extend(ready.map(|(group, to)| match *to {
-            Some(to) => ConsensusInput::TransferLeadership { group: *group, to },
-            None => ConsensusInput::Resign { group: *group },
-        }));
+        if !may_transfer || !view.leads(group) {
+            continue;
+        }
+
+        cx.effects.consensus_inputs.push(match successor {
+            Some(to) => ConsensusInput::TransferLeadership { group, to },
+            None => ConsensusInput::Resign { group },
+        });
+    }
 }

@@ -115,32 +115,38 @@ impl SendWindow {
     /// A replica must gain on the producers, or it never catches up. So a background window grows
     /// by twice what they write during one round trip.
     fn bytes_max(&self, key: WindowKey, produce_rate: ProduceRate) -> u64 {
-        let extra_bytes = 2 * produce_rate.bytes_within(self.round_trip);
-        if key.is_background {
-            WINDOW_BYTES_MAX
-                .min(self.yielding_bytes.unwrap_or(BACKGROUND_WINDOW_BYTES) + extra_bytes)
-        } else {
-            WINDOW_BYTES_MAX
+        if !key.is_background {
+            return WINDOW_BYTES_MAX;
         }
+
+        let base_bytes = self.yielding_bytes.unwrap_or(BACKGROUND_WINDOW_BYTES);
+        let extra_bytes = 2 * produce_rate.bytes_within(self.round_trip);
+        WINDOW_BYTES_MAX.min(base_bytes + extra_bytes)
     }
 
     /// Wakes the waiting reads in order and reserves their bytes, as long as they fit. An empty
     /// window admits one read of any size.
     fn admit_waiting(&mut self, key: WindowKey, produce_rate: ProduceRate) {
-        let cost = |piece: &InFlightPiece| piece.bytes.max(PIECE_COST_BYTES_MIN);
-        let sent_bytes: u64 = self.in_flight.iter().map(cost).sum();
+        let sent_bytes: u64 = self
+            .in_flight
+            .iter()
+            .map(|piece| piece.bytes.max(PIECE_COST_BYTES_MIN))
+            .sum();
         let free_bytes = self.bytes_max(key, produce_rate).saturating_sub(sent_bytes);
-        loop {
-            let reading = self.reading_bytes;
-            let fits = |(_, bytes, _): &mut (_, u64, _)| {
-                // A yielding window is enforced by pauses between pieces, so its last read may
-                // exceed it.
-                let needed = self.yielding_bytes.map_or(*bytes, |_| 1);
-                sent_bytes + reading == 0 || reading + needed <= free_bytes.min(READING_BYTES_MAX)
-            };
-            let Some((_, bytes, reader)) = self.waiting.pop_front_if(fits) else {
+        let is_yielding = self.yielding_bytes.is_some();
+
+        while let Some(&(_, bytes, _)) = self.waiting.front() {
+            // A yielding window is enforced by pauses between pieces, so its last read may exceed
+            // it.
+            let needed_bytes = if is_yielding { 1 } else { bytes };
+            let fits = self.reading_bytes + needed_bytes <= free_bytes.min(READING_BYTES_MAX);
+            let is_empty = sent_bytes + self.reading_bytes == 0;
+            if !fits && !is_empty {
                 return;
-            };
+            }
+
+            // A read that has stopped waiting would never release its bytes.
+            let (_, _, reader) = self.waiting.pop_front().expect("a read is waiting");
             if reader.send(()).is_ok() {
                 self.reading_bytes += bytes;
             }
@@ -193,18 +199,21 @@ impl SendWindows {
     pub(super) fn schedule_send(&mut self, key: WindowKey, bytes: u64, now: Monotonic) -> Duration {
         let window = self.by_key.entry(key).or_default();
         let window_fraction = bytes as f64 / window.bytes_max(key, self.produce_rate) as f64;
+        let pause = PIECE_PAUSE_MAX.min(window.mean_round_trip.mul_f64(window_fraction));
+
         let send_at = window.next_send_at.max(now);
-        window.next_send_at =
-            send_at + PIECE_PAUSE_MAX.min(window.mean_round_trip.mul_f64(window_fraction));
+        window.next_send_at = send_at + pause;
         send_at.since(now)
     }
 
     /// Evicts from the queues of yielding windows each read for which `may_yield` returns false.
     pub(super) fn retain_waiting(&mut self, mut may_yield: impl FnMut(NodeId, GroupId) -> bool) {
-        let windows = self.by_key.iter_mut();
-        for (key, window) in windows.filter(|(_, window)| window.yielding_bytes.is_some()) {
-            let waiting = &mut window.waiting;
-            waiting.retain(|(group, ..)| may_yield(key.node, *group));
+        for (key, window) in &mut self.by_key {
+            if window.yielding_bytes.is_some() {
+                window
+                    .waiting
+                    .retain(|(group, ..)| may_yield(key.node, *group));
+            }
         }
     }
 
@@ -228,8 +237,15 @@ impl SendWindows {
     /// occupies the window instead.
     pub(super) fn release(&mut self, key: WindowKey, bytes: u64, sent: Option<InFlightPiece>) {
         let window = self.by_key.entry(key).or_default();
+        assert!(
+            bytes <= window.reading_bytes,
+            "a read releases only the bytes that it has reserved"
+        );
+
         window.reading_bytes -= bytes;
-        window.in_flight.extend(sent);
+        if let Some(piece) = sent {
+            window.in_flight.push(piece);
+        }
 
         window.admit_waiting(key, self.produce_rate);
     }

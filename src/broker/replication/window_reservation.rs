@@ -39,9 +39,10 @@ pub(crate) async fn reserve<D: ReplicationDriver>(
             };
 
             let window_bytes = cx.state.update_window_limit(key, group);
-            let bytes = window_bytes.map_or(bytes_max, |window_bytes| {
-                piece_bytes(window_bytes).min(bytes_max)
-            });
+            let bytes = match window_bytes {
+                Some(window_bytes) => piece_bytes(window_bytes).min(bytes_max),
+                None => bytes_max,
+            };
 
             let admitted = cx.state.windows.reserve(key, group, bytes.into());
             (key, window_bytes, bytes, admitted)

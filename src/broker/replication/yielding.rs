@@ -163,13 +163,14 @@ impl RepairPacer {
 
     /// Returns the nodes whose repair is slowed down in favour of producers.
     pub(crate) fn slowed_nodes(&self) -> impl Iterator<Item = NodeId> {
-        let windows = self.windows.iter();
         // While this node has producers, the disk scheduler paces the reads regardless of the
         // window.
-        let is_slower = |window: &YieldingWindow| {
-            window.bytes < BACKGROUND_WINDOW_BYTES || self.local_load != ProducerLoad::Idle
-        };
-        windows.filter_map(move |(node, window)| is_slower(window).then_some(*node))
+        let has_producers = self.local_load != ProducerLoad::Idle;
+
+        self.windows
+            .iter()
+            .filter(move |(_, window)| has_producers || window.bytes < BACKGROUND_WINDOW_BYTES)
+            .map(|(node, _)| *node)
     }
 
     /// Ends the current interval if it has elapsed, and returns which kinds of work used the disk

@@ -62,13 +62,15 @@ impl MirrorRequestV1 {
 
     /// Decodes the request. Returns `None` if its record is malformed or of an unexpected kind.
     fn into_request(self) -> Option<MirrorRequest> {
-        Some(match (self.new_topic, decode(&self.record).ok()?.pop()?) {
+        let record = decode(&self.record).ok()?.pop()?;
+
+        match (self.new_topic, record) {
             (Some(spec), MetadataRecord::Mirror(_, target)) => {
-                MirrorRequest::Create(spec.into(), target)
+                Some(MirrorRequest::Create(spec.into(), target))
             }
-            (None, MetadataRecord::Mirror(id, target)) => MirrorRequest::Set(id, target),
-            (None, MetadataRecord::Pair(change)) => MirrorRequest::Pair(change),
-            _ => return None,
-        })
+            (None, MetadataRecord::Mirror(id, target)) => Some(MirrorRequest::Set(id, target)),
+            (None, MetadataRecord::Pair(change)) => Some(MirrorRequest::Pair(change)),
+            _ => None,
+        }
     }
 }

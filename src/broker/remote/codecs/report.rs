@@ -111,7 +111,7 @@ impl HealthReportV1 {
             report.led_groups.iter().partition(|led| {
                 led.out_of_sync.is_empty() && led.lagging.is_empty() && !led.is_reconfiguring
             });
-        let broken = report.broken_links.iter();
+
         Self {
             findings: report.findings.iter().cloned().map(Into::into).collect(),
             healthy_led_groups: healthy
@@ -125,7 +125,9 @@ impl HealthReportV1 {
                 .map(|group| group.0)
                 .collect(),
             is_node_unusable: report.is_node_unusable,
-            broken_links: broken
+            broken_links: report
+                .broken_links
+                .iter()
                 .map(|link| (link.local_core.0, link.peer_node.0, link.peer_core.0))
                 .collect(),
         }
@@ -144,14 +146,16 @@ impl From<HealthReportV1> for HealthReport {
                 lagging: Vec::new(),
                 is_reconfiguring: false,
             });
-        let broken = report
-            .broken_links
-            .into_iter()
-            .map(|(from, node, core)| CoreLink {
-                local_core: CoreId(from),
-                peer_node: NodeId(node),
-                peer_core: CoreId(core),
-            });
+
+        let broken_links =
+            report
+                .broken_links
+                .into_iter()
+                .map(|(local_core, peer_node, peer_core)| CoreLink {
+                    local_core: CoreId(local_core),
+                    peer_node: NodeId(peer_node),
+                    peer_core: CoreId(peer_core),
+                });
 
         Self {
             findings: report.findings.into_iter().map(Into::into).collect(),
@@ -161,19 +165,23 @@ impl From<HealthReportV1> for HealthReport {
                 .collect(),
             unusable_replicas: report.unusable_replicas.into_iter().map(GroupId).collect(),
             is_node_unusable: report.is_node_unusable,
-            broken_links: broken.collect(),
+            broken_links: broken_links.collect(),
         }
     }
 }
 
 impl From<&LeaderReport> for LeaderReportV1 {
     fn from(report: &LeaderReport) -> Self {
-        let replica =
-            |replica: &OutOfSyncReplica| (replica.node.0, replica.since.0, replica.has_lost_state);
+        let out_of_sync = report
+            .out_of_sync
+            .iter()
+            .map(|replica| (replica.node.0, replica.since.0, replica.has_lost_state))
+            .collect();
+
         Self {
             group: report.group.0,
             epoch: report.epoch.0,
-            out_of_sync: report.out_of_sync.iter().map(replica).collect(),
+            out_of_sync,
             lagging: report.lagging.iter().map(|node| node.0).collect(),
             is_reconfiguring: report.is_reconfiguring,
         }
@@ -182,15 +190,20 @@ impl From<&LeaderReport> for LeaderReportV1 {
 
 impl From<LeaderReportV1> for LeaderReport {
     fn from(report: LeaderReportV1) -> Self {
-        let replica = |(node, since, has_lost_state)| OutOfSyncReplica {
-            node: NodeId(node),
-            since: TimestampMs(since),
-            has_lost_state,
-        };
+        let out_of_sync = report
+            .out_of_sync
+            .into_iter()
+            .map(|(node, since, has_lost_state)| OutOfSyncReplica {
+                node: NodeId(node),
+                since: TimestampMs(since),
+                has_lost_state,
+            })
+            .collect();
+
         Self {
             group: GroupId(report.group),
             epoch: LeaderEpoch(report.epoch),
-            out_of_sync: report.out_of_sync.into_iter().map(replica).collect(),
+            out_of_sync,
             lagging: report.lagging.into_iter().map(NodeId).collect(),
             is_reconfiguring: report.is_reconfiguring,
         }
@@ -199,37 +212,49 @@ impl From<LeaderReportV1> for LeaderReport {
 
 impl DiskReportV1 {
     fn new(report: &DiskReport) -> Self {
-        let replica = |size: &ReplicaSize| (size.group.0, size.bytes, size.is_complete);
         Self {
             free_bytes: report.free_bytes,
-            replicas: report.replicas.iter().map(replica).collect(),
+            replicas: report
+                .replicas
+                .iter()
+                .map(|size| (size.group.0, size.bytes, size.is_complete))
+                .collect(),
         }
     }
 }
 
 impl From<DiskReportV1> for DiskReport {
     fn from(report: DiskReportV1) -> Self {
-        let replica = |(group, bytes, is_complete)| ReplicaSize {
-            group: GroupId(group),
-            bytes,
-            is_complete,
-        };
+        let replicas = report
+            .replicas
+            .into_iter()
+            .map(|(group, bytes, is_complete)| ReplicaSize {
+                group: GroupId(group),
+                bytes,
+                is_complete,
+            })
+            .collect();
+
         Self {
             free_bytes: report.free_bytes,
-            replicas: report.replicas.into_iter().map(replica).collect(),
+            replicas,
         }
     }
 }
 
 impl From<FindingSummary> for FindingSummaryV1 {
     fn from(summary: FindingSummary) -> Self {
-        let partitions = summary.partitions.into_iter();
+        let partitions = summary
+            .partitions
+            .into_iter()
+            .map(|(topic, index)| (topic, index.0))
+            .collect();
 
         Self {
             node: summary.node.map(|node| node.0),
             kind: summary.kind,
             is_problem: summary.severity == Severity::Problem,
-            partitions: partitions.map(|(topic, index)| (topic, index.0)).collect(),
+            partitions,
             partition_count: summary.partition_count,
             message: summary.message,
             command: summary.command,
@@ -239,8 +264,11 @@ impl From<FindingSummary> for FindingSummaryV1 {
 
 impl From<FindingSummaryV1> for FindingSummary {
     fn from(summary: FindingSummaryV1) -> Self {
-        let partitions = summary.partitions.into_iter();
-        let partitions = partitions.map(|(topic, index)| (topic, PartitionIndex(index)));
+        let partitions = summary
+            .partitions
+            .into_iter()
+            .map(|(topic, index)| (topic, PartitionIndex(index)))
+            .collect();
 
         Self {
             node: summary.node.map(NodeId),
@@ -250,7 +278,7 @@ impl From<FindingSummaryV1> for FindingSummary {
             } else {
                 Severity::Warning
             },
-            partitions: partitions.collect(),
+            partitions,
             partition_count: summary.partition_count,
             message: summary.message,
             command: summary.command,

@@ -19,12 +19,14 @@ impl RequestCodec for TierCodec {
         let PeerRequest::Admin(AdminRequest::Tier(request)) = request else {
             wrong_codec()
         };
-        let expected = request
-            .expected_location
-            .clone()
-            .map(TierChange::SetLocation);
-        let changes = expected.into_iter().chain([request.change.clone()]);
-        header.encode_with([encode(&Vec::from_iter(changes.map(MetadataRecord::Tier)))])
+
+        let mut records = Vec::new();
+        if let Some(location) = request.expected_location.clone() {
+            records.push(MetadataRecord::Tier(TierChange::SetLocation(location)));
+        }
+        records.push(MetadataRecord::Tier(request.change.clone()));
+
+        header.encode_with([encode(&records)])
     }
 
     fn decode_request(header: RequestHeader, body: &[u8]) -> Result<Frame, FrameError> {
@@ -60,9 +62,11 @@ impl NotificationCodec for EarlyDropCodec {
     }
 
     fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
-        let ends = Vec::<(u64, i64)>::from_archive(&body)?.into_iter();
-        let ends = ends.map(|(group, end)| (GroupId(group), Offset(end)));
-        Ok(Frame::EarlyDrop(ends.collect()))
+        let ends = Vec::<(u64, i64)>::from_archive(&body)?
+            .into_iter()
+            .map(|(group, end)| (GroupId(group), Offset(end)))
+            .collect();
+        Ok(Frame::EarlyDrop(ends))
     }
 }
 

@@ -79,10 +79,10 @@ impl From<&PeerRequest> for RequestV2 {
         match request {
             AdminRequest::Reassign {
                 partitions,
-                keeps_replication_factor: keeps_count,
+                keeps_replication_factor,
             } => Self::Reassign {
                 partitions: partitions.iter().map(ReassignmentV2::from).collect(),
-                keeps_replication_factor: *keeps_count,
+                keeps_replication_factor: *keeps_replication_factor,
             },
             AdminRequest::SetReplicationFactor(topics) => {
                 Self::SetReplicationFactor(topics.clone())
@@ -123,10 +123,10 @@ impl TryFrom<RequestV2> for PeerRequest {
         Ok(Self::Admin(match request {
             RequestV2::Reassign {
                 partitions,
-                keeps_replication_factor: keeps_count,
+                keeps_replication_factor,
             } => AdminRequest::Reassign {
                 partitions: partitions.into_iter().map(Reassignment::from).collect(),
-                keeps_replication_factor: keeps_count,
+                keeps_replication_factor,
             },
             RequestV2::SetReplicationFactor(topics) => AdminRequest::SetReplicationFactor(topics),
             RequestV2::SetNodeState { node, state } => AdminRequest::SetNodeState {
@@ -175,34 +175,45 @@ impl From<&PeerResponse> for AdmittedV2 {
         else {
             wrong_codec()
         };
-        let member = |member: &MetadataReplica| MetadataReplicaV2 {
-            replica: MemberV2::from(&member.replica),
-            name: member.name.clone(),
-            incarnation: member.incarnation,
-        };
+
         Self {
             applied: applied.0,
             replica: MemberV2::from(replica),
             cluster: cluster.0,
-            members: members.iter().map(member).collect(),
+            members: members.iter().map(MetadataReplicaV2::from).collect(),
         }
     }
 }
 
 impl From<AdmittedV2> for PeerResponse {
     fn from(admitted: AdmittedV2) -> Self {
-        let member = |member: MetadataReplicaV2| MetadataReplica {
-            replica: member.replica.into(),
-            name: member.name,
-            incarnation: member.incarnation,
-        };
         Self::Admin {
             applied: LogIndex(admitted.applied),
             reply: Ok(AdminReply::Admitted {
                 replica: admitted.replica.into(),
                 cluster: ClusterId(admitted.cluster),
-                members: admitted.members.into_iter().map(member).collect(),
+                members: admitted.members.into_iter().map(Into::into).collect(),
             }),
+        }
+    }
+}
+
+impl From<&MetadataReplica> for MetadataReplicaV2 {
+    fn from(member: &MetadataReplica) -> Self {
+        Self {
+            replica: MemberV2::from(&member.replica),
+            name: member.name.clone(),
+            incarnation: member.incarnation,
+        }
+    }
+}
+
+impl From<MetadataReplicaV2> for MetadataReplica {
+    fn from(member: MetadataReplicaV2) -> Self {
+        Self {
+            replica: member.replica.into(),
+            name: member.name,
+            incarnation: member.incarnation,
         }
     }
 }

@@ -279,12 +279,12 @@ impl ShareRequestV3 {
                 member,
                 batches,
             }) => {
-                let batches = batches.iter();
-                let batches =
-                    batches.map(|batch| (batch.first.0, batch.last.0, batch.types.clone()));
                 let operation = ShareOperationV3::Acknowledge {
                     member: member.clone(),
-                    batches: batches.collect(),
+                    batches: batches
+                        .iter()
+                        .map(|batch| (batch.first.0, batch.last.0, batch.types.clone()))
+                        .collect(),
                 };
                 (key, operation)
             }
@@ -316,12 +316,13 @@ impl ShareRequestV3 {
 
 impl From<&AcquireParams> for ShareOperationV3 {
     fn from(acquire: &AcquireParams) -> Self {
-        let batches = acquire.batches.iter();
         Self::Acquire {
             member: acquire.member.clone(),
             connection: acquire.connection.0,
             from: acquire.from.0,
-            batches: batches
+            batches: acquire
+                .batches
+                .iter()
                 .map(|batch| (batch.first.0, batch.last.0, batch.is_skipped))
                 .collect(),
             records_max: acquire.records_max,
@@ -358,27 +359,20 @@ impl From<ShareRequestV3> for ShareStateRequest {
                 from,
                 batches,
                 records_max,
-                is_limit_strict: only_records,
-            } => {
-                let batch = |(first, last, control)| BatchOffsets {
-                    first: Offset(first),
-                    last: Offset(last),
-                    is_skipped: control,
-                };
-                Self::Acquire(AcquireParams {
-                    key,
-                    member,
-                    connection: ConnectionId(connection),
-                    from: Offset(from),
-                    batches: batches.into_iter().map(batch).collect(),
-                    records_max,
-                    mode: if only_records {
-                        AcquireLimitMode::Records
-                    } else {
-                        AcquireLimitMode::Batches
-                    },
-                })
-            }
+                is_limit_strict,
+            } => Self::Acquire(AcquireParams {
+                key,
+                member,
+                connection: ConnectionId(connection),
+                from: Offset(from),
+                batches: batches.into_iter().map(decode_batch_offsets).collect(),
+                records_max,
+                mode: if is_limit_strict {
+                    AcquireLimitMode::Records
+                } else {
+                    AcquireLimitMode::Batches
+                },
+            }),
             ShareOperationV3::Acknowledge { member, batches } => {
                 Self::Acknowledge(AcknowledgeParams {
                     key,
@@ -401,6 +395,15 @@ impl From<ShareRequestV3> for ShareStateRequest {
     }
 }
 
+/// Decodes the offsets of one batch that a member may acquire.
+fn decode_batch_offsets((first, last, is_skipped): (i64, i64, bool)) -> BatchOffsets {
+    BatchOffsets {
+        first: Offset(first),
+        last: Offset(last),
+        is_skipped,
+    }
+}
+
 /// Decodes the acknowledgements for one range of offsets.
 fn decode_acknowledgements((first, last, types): (i64, i64, Vec<i8>)) -> AcknowledgedRange {
     AcknowledgedRange {
@@ -417,12 +420,10 @@ impl From<&ShareStateReply> for ShareResponseV3 {
             ShareStateReply::Unknown => Self::Unknown,
             ShareStateReply::NextOffset(offset) => Self::Next(offset.map(|offset| offset.0)),
             ShareStateReply::Acquired(acquired) => {
-                let acquired = acquired.iter();
-                Self::Acquired(
-                    acquired
-                        .map(|range| (range.first.0, range.last.0, range.delivery_count))
-                        .collect(),
-                )
+                let ranges = acquired
+                    .iter()
+                    .map(|range| (range.first.0, range.last.0, range.delivery_count));
+                Self::Acquired(ranges.collect())
             }
             ShareStateReply::Position(position) => Self::Position {
                 start: position.start.0,
@@ -439,12 +440,15 @@ impl From<ShareResponseV3> for ShareStateReply {
             ShareResponseV3::Unknown => Self::Unknown,
             ShareResponseV3::Next(offset) => Self::NextOffset(offset.map(Offset)),
             ShareResponseV3::Acquired(acquired) => {
-                let decode_range = |(first, last, count)| AcquiredRange {
-                    first: Offset(first),
-                    last: Offset(last),
-                    delivery_count: count,
-                };
-                Self::Acquired(acquired.into_iter().map(decode_range).collect())
+                let ranges =
+                    acquired
+                        .into_iter()
+                        .map(|(first, last, delivery_count)| AcquiredRange {
+                            first: Offset(first),
+                            last: Offset(last),
+                            delivery_count,
+                        });
+                Self::Acquired(ranges.collect())
             }
             ShareResponseV3::Position { start, done } => Self::Position(SharePosition {
                 start: Offset(start),

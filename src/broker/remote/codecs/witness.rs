@@ -5,6 +5,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use super::archive::WireType;
 use super::traits::{RequestCodec, ResponseCodec, wrong_codec};
+use super::v1::{decode_node_ids, encode_node_ids};
 use crate::api::Leadership;
 use crate::remote::frame::{Frame, FrameError, PeerRequest, PeerResponse};
 use crate::remote::header::{RequestHeader, ResponseHeader};
@@ -33,9 +34,9 @@ impl RequestCodec for WitnessCodec {
     fn decode_request(mut header: RequestHeader, body: &[u8]) -> Result<Frame, FrameError> {
         let request = WitnessRequestV1::from_archive(body)?;
         header.reply_core = CoreId(request.reply_core);
-        Ok(header.into_frame(PeerRequest::Witness(decode_node_ids(
-            request.unreachable_nodes,
-        ))))
+
+        let unreachable_nodes = decode_node_ids(request.unreachable_nodes);
+        Ok(header.into_frame(PeerRequest::Witness(unreachable_nodes)))
     }
 }
 
@@ -79,17 +80,9 @@ struct WitnessedGroupV1 {
     out_of_sync: Vec<i32>,
 }
 
-fn encode_node_ids(nodes: &[NodeId]) -> Vec<i32> {
-    nodes.iter().map(|node| node.0).collect()
-}
-
-fn decode_node_ids(numbers: Vec<i32>) -> Vec<NodeId> {
-    numbers.into_iter().map(NodeId).collect()
-}
-
 impl From<&WitnessReport> for WitnessResponseV1 {
     fn from(report: &WitnessReport) -> Self {
-        let led = report.led_groups.iter().map(|entry| WitnessedGroupV1 {
+        let led_groups = report.led_groups.iter().map(|entry| WitnessedGroupV1 {
             group: entry.group.0,
             leader: entry.leadership.leader.map(|node| node.0),
             epoch: entry.leadership.epoch.0,
@@ -98,7 +91,7 @@ impl From<&WitnessReport> for WitnessResponseV1 {
 
         Self {
             reachable_nodes: encode_node_ids(&report.reachable_nodes),
-            led_groups: led.collect(),
+            led_groups: led_groups.collect(),
             metadata_end: report.metadata_end,
         }
     }
@@ -106,7 +99,7 @@ impl From<&WitnessReport> for WitnessResponseV1 {
 
 impl From<WitnessResponseV1> for WitnessReport {
     fn from(report: WitnessResponseV1) -> Self {
-        let led = report.led_groups.into_iter().map(|entry| WitnessedGroup {
+        let led_groups = report.led_groups.into_iter().map(|entry| WitnessedGroup {
             group: GroupId(entry.group),
             leadership: Leadership {
                 leader: entry.leader.map(NodeId),
@@ -117,7 +110,7 @@ impl From<WitnessResponseV1> for WitnessReport {
 
         Self {
             reachable_nodes: decode_node_ids(report.reachable_nodes),
-            led_groups: led.collect(),
+            led_groups: led_groups.collect(),
             metadata_end: report.metadata_end,
         }
     }

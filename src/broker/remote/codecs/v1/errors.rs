@@ -129,8 +129,8 @@ impl From<&Error> for ErrorV1 {
             plain => {
                 let index = ERRORS_WITHOUT_PAYLOAD
                     .iter()
-                    .position(|listed| listed == plain);
-                let index = index.expect("every error that is sent between nodes has a code");
+                    .position(|listed| listed == plain)
+                    .expect("every error that is sent between nodes has a code");
                 u8::try_from(index).expect("the table has fewer than 256 errors")
             }
         };
@@ -158,10 +158,8 @@ impl TryFrom<ErrorV1> for Error {
             CODE_READ_ONLY => Error::ReadOnly(error.message),
             CODE_NOT_CONTROLLER => Error::NotController { leader: node },
             CODE_CLUSTER_ERROR => {
-                let kind_index = usize::try_from(error.first_number).ok();
-                let kind = kind_index
-                    .and_then(|index| CLUSTER_ERROR_KINDS.get(index))
-                    .ok_or(FrameError)?;
+                let kind_index = usize::try_from(error.first_number).map_err(|_| FrameError)?;
+                let kind = CLUSTER_ERROR_KINDS.get(kind_index).ok_or(FrameError)?;
                 Error::Cluster(corelog_cluster::Error {
                     kind: *kind,
                     message: error.message,

@@ -113,12 +113,13 @@ pub(in crate::remote) fn decode_node_ids(nodes: Vec<i32>) -> Vec<NodeId> {
 
 impl From<&TopicSpec> for TopicSpecV1 {
     fn from(topic: &TopicSpec) -> Self {
-        let assignments = topic.assignments.iter();
         Self {
             name: topic.name.clone(),
             partitions: topic.partitions,
             replication: topic.replication,
-            assignments: assignments
+            assignments: topic
+                .assignments
+                .iter()
                 .map(|(index, nodes)| (index.0, encode_node_ids(nodes)))
                 .collect(),
             configs: topic.configs.clone(),
@@ -128,15 +129,44 @@ impl From<&TopicSpec> for TopicSpecV1 {
 
 impl From<TopicSpecV1> for TopicSpec {
     fn from(topic: TopicSpecV1) -> Self {
-        let assignments = topic.assignments.into_iter();
         Self {
             name: topic.name,
             partitions: topic.partitions,
             replication: topic.replication,
-            assignments: assignments
+            assignments: topic
+                .assignments
+                .into_iter()
                 .map(|(index, nodes)| (PartitionIndex(index), decode_node_ids(nodes)))
                 .collect(),
             configs: topic.configs,
+        }
+    }
+}
+
+impl From<&NewPartitions> for NewPartitionsV1 {
+    fn from(request: &NewPartitions) -> Self {
+        Self {
+            topic: request.topic.clone(),
+            total: request.total,
+            assignments: request
+                .assignments
+                .iter()
+                .map(|nodes| encode_node_ids(nodes))
+                .collect(),
+        }
+    }
+}
+
+impl From<NewPartitionsV1> for NewPartitions {
+    fn from(request: NewPartitionsV1) -> Self {
+        Self {
+            topic: request.topic,
+            total: request.total,
+            assignments: request
+                .assignments
+                .into_iter()
+                .map(decode_node_ids)
+                .collect(),
         }
     }
 }
@@ -232,33 +262,22 @@ impl From<&AdminRequest> for RequestV1 {
             AdminRequest::AddPartitions {
                 topics,
                 validate_only,
-            } => {
-                let topic = |topic: &NewPartitions| NewPartitionsV1 {
-                    topic: topic.topic.clone(),
-                    total: topic.total,
-                    assignments: topic
-                        .assignments
-                        .iter()
-                        .map(|nodes| encode_node_ids(nodes))
-                        .collect(),
-                };
-                Self::AddPartitions {
-                    topics: topics.iter().map(topic).collect(),
-                    validate_only: *validate_only,
-                }
-            }
+            } => Self::AddPartitions {
+                topics: topics.iter().map(NewPartitionsV1::from).collect(),
+                validate_only: *validate_only,
+            },
             AdminRequest::AlterConfigs {
                 resources,
                 replace,
                 validate_only,
             } => {
-                let encode_resource =
-                    |(resource, changes): &(ConfigResource, Vec<ConfigChange>)| {
-                        let changes = changes.iter().map(ConfigChangeV1::from).collect();
-                        (ConfigResourceV1::from(resource), changes)
-                    };
+                let encoded = resources.iter().map(|(resource, changes)| {
+                    let changes = changes.iter().map(ConfigChangeV1::from).collect();
+                    (ConfigResourceV1::from(resource), changes)
+                });
+
                 Self::AlterConfigs {
-                    resources: resources.iter().map(encode_resource).collect(),
+                    resources: encoded.collect(),
                     replace: *replace,
                     validate_only: *validate_only,
                 }
@@ -277,7 +296,7 @@ impl TryFrom<RequestV1> for PeerRequest {
     type Error = FrameError;
 
     fn try_from(request: RequestV1) -> Result<Self, FrameError> {
-        Ok(Self::Admin(match request {
+        let admin_request = match request {
             RequestV1::CreateTopics {
                 topics,
                 validate_only,
@@ -291,17 +310,10 @@ impl TryFrom<RequestV1> for PeerRequest {
             RequestV1::AddPartitions {
                 topics,
                 validate_only,
-            } => {
-                let topic = |topic: NewPartitionsV1| NewPartitions {
-                    topic: topic.topic,
-                    total: topic.total,
-                    assignments: topic.assignments.into_iter().map(decode_node_ids).collect(),
-                };
-                AdminRequest::AddPartitions {
-                    topics: topics.into_iter().map(topic).collect(),
-                    validate_only,
-                }
-            }
+            } => AdminRequest::AddPartitions {
+                topics: topics.into_iter().map(NewPartitions::from).collect(),
+                validate_only,
+            },
             RequestV1::AlterConfigs {
                 resources,
                 replace,
@@ -309,8 +321,10 @@ impl TryFrom<RequestV1> for PeerRequest {
             } => {
                 let mut altered = Vec::new();
                 for (resource, changes) in resources {
-                    let changes = changes.into_iter().map(ConfigChange::try_from);
-                    let changes = changes.collect::<Result<_, _>>()?;
+                    let changes = changes
+                        .into_iter()
+                        .map(ConfigChange::try_from)
+                        .collect::<Result<_, _>>()?;
                     altered.push((ConfigResource::from(resource), changes));
                 }
 
@@ -346,7 +360,9 @@ impl TryFrom<RequestV1> for PeerRequest {
                 let (group, part) = encoded.into_request();
                 return Ok(Self::Segment(group, part));
             }
-        }))
+        };
+
+        Ok(Self::Admin(admin_request))
     }
 }
 

@@ -139,8 +139,8 @@ fn encode_outcomes<T, V>(
     outcomes: &Outcomes<T>,
     encode_value: impl Fn(&T) -> V,
 ) -> Vec<Result<V, ErrorV1>> {
-    let outcomes = outcomes.iter();
     outcomes
+        .iter()
         .map(|outcome| outcome.as_ref().map(&encode_value).map_err(ErrorV1::from))
         .collect()
 }
@@ -150,11 +150,13 @@ fn decode_outcomes<V, T>(
     outcomes: Vec<Result<V, ErrorV1>>,
     decode_value: impl Fn(V) -> T,
 ) -> Result<Outcomes<T>, FrameError> {
-    let decode_outcome = |outcome: Result<V, ErrorV1>| match outcome {
-        Ok(value) => Ok(Ok(decode_value(value))),
-        Err(error) => Error::try_from(error).map(Err),
-    };
-    outcomes.into_iter().map(decode_outcome).collect()
+    outcomes
+        .into_iter()
+        .map(|outcome| match outcome {
+            Ok(value) => Ok(Ok(decode_value(value))),
+            Err(error) => Error::try_from(error).map(Err),
+        })
+        .collect()
 }
 
 impl From<&PeerResponse> for ResponseV1 {
@@ -179,16 +181,14 @@ impl From<&PeerResponse> for ResponseV1 {
                 Ok(AdminReply::Admitted { .. }) => wrong_codec(),
                 Err(error) => Self::Refused(applied.0, ErrorV1::from(error)),
             },
-            PeerResponse::Quorum(result, _) => {
-                let encode_quorum = |quorum: &QuorumStatus| QuorumStatusV1 {
-                    leader: quorum.leader.0,
-                    epoch: quorum.epoch.0,
-                    high_watermark: quorum.high_watermark,
-                    log_end: quorum.log_end,
-                    voters: encode_node_ids(&quorum.voters),
-                };
-                Self::Quorum(result.as_ref().map(encode_quorum).map_err(ErrorV1::from))
-            }
+            PeerResponse::Quorum(Err(error), _) => Self::Quorum(Err(ErrorV1::from(error))),
+            PeerResponse::Quorum(Ok(quorum), _) => Self::Quorum(Ok(QuorumStatusV1 {
+                leader: quorum.leader.0,
+                epoch: quorum.epoch.0,
+                high_watermark: quorum.high_watermark,
+                log_end: quorum.log_end,
+                voters: encode_node_ids(&quorum.voters),
+            })),
             PeerResponse::Produced(outcomes) => {
                 Self::Produced(encode_outcomes(outcomes, |produced| ProducedBatchV1 {
                     base_offset: produced.base_offset.0,
@@ -244,13 +244,12 @@ impl TryFrom<ResponseV1> for PeerResponse {
                 return Ok(Self::Quorum(Ok(quorum), None));
             }
             ResponseV1::Produced(outcomes) => {
-                return Ok(Self::Produced(decode_outcomes(outcomes, |produced| {
-                    ProducedBatch {
-                        base_offset: Offset(produced.base_offset),
-                        log_start: Offset(produced.log_start),
-                        append_time: TimestampMs(produced.append_time),
-                    }
-                })?));
+                let outcomes = decode_outcomes(outcomes, |produced| ProducedBatch {
+                    base_offset: Offset(produced.base_offset),
+                    log_start: Offset(produced.log_start),
+                    append_time: TimestampMs(produced.append_time),
+                })?;
+                return Ok(Self::Produced(outcomes));
             }
             ResponseV1::Transaction(response) => {
                 return Ok(Self::Transaction(response.into_result()?));
@@ -291,8 +290,8 @@ impl From<&LeaderAnnouncementV1> for LeaderAnnouncement {
 }
 
 impl From<&(GroupId, Vec<OutOfSyncReplica>)> for IsrUpdateV1 {
-    fn from((group, behind): &(GroupId, Vec<OutOfSyncReplica>)) -> Self {
-        let behind = behind.iter().map(|replica| OutOfSyncReplicaV1 {
+    fn from((group, replicas): &(GroupId, Vec<OutOfSyncReplica>)) -> Self {
+        let out_of_sync = replicas.iter().map(|replica| OutOfSyncReplicaV1 {
             node: replica.node.0,
             since_ms: replica.since.0,
             has_lost_state: replica.has_lost_state,
@@ -300,14 +299,14 @@ impl From<&(GroupId, Vec<OutOfSyncReplica>)> for IsrUpdateV1 {
 
         Self {
             group: group.0,
-            out_of_sync: behind.collect(),
+            out_of_sync: out_of_sync.collect(),
         }
     }
 }
 
 impl From<IsrUpdateV1> for (GroupId, Vec<OutOfSyncReplica>) {
     fn from(announcement: IsrUpdateV1) -> Self {
-        let behind = announcement
+        let out_of_sync = announcement
             .out_of_sync
             .into_iter()
             .map(|replica| OutOfSyncReplica {
@@ -315,6 +314,7 @@ impl From<IsrUpdateV1> for (GroupId, Vec<OutOfSyncReplica>) {
                 since: TimestampMs(replica.since_ms),
                 has_lost_state: replica.has_lost_state,
             });
-        (GroupId(announcement.group), behind.collect())
+
+        (GroupId(announcement.group), out_of_sync.collect())
     }
 }

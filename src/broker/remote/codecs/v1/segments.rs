@@ -107,8 +107,11 @@ impl SegmentRequestV1 {
                 SegmentSelectorV1::Bytes(pseudo_segment, *skip)
             }
         };
-        let group = group.0;
-        Self { group, part }
+
+        Self {
+            group: group.0,
+            part,
+        }
     }
 
     /// Decodes the group and the request for its files.
@@ -136,8 +139,8 @@ impl SegmentRequestV1 {
 }
 
 impl From<&SegmentResponse> for SegmentResponseV1 {
-    fn from(piece: &SegmentResponse) -> Self {
-        match piece {
+    fn from(response: &SegmentResponse) -> Self {
+        match response {
             SegmentResponse::List {
                 segments,
                 spill_files,
@@ -151,8 +154,8 @@ impl From<&SegmentResponse> for SegmentResponseV1 {
 }
 
 impl From<SegmentResponseV1> for SegmentResponse {
-    fn from(piece: SegmentResponseV1) -> Self {
-        match piece {
+    fn from(response: SegmentResponseV1) -> Self {
+        match response {
             SegmentResponseV1::List(segments, spill_files) => Self::List {
                 segments: segments.into_iter().map(SegmentFile::from).collect(),
                 spill_files: spill_files.into_iter().map(Offset).collect(),

@@ -51,46 +51,40 @@ impl TransactionRequestV1 {
     /// Encodes an `AddPartitions` or `Verify` request. Returns `None` for
     /// other requests, which leaders never send.
     pub(in crate::remote) fn new(group: GroupId, request: &TxnRequest) -> Option<Self> {
-        let (id, producer, partitions, operation) = match request {
+        let (transactional_id, producer, partitions, operation) = match request {
             TxnRequest::Verify(VerifyPartitionsParams {
-                transactional_id: id,
+                transactional_id,
                 producer,
                 partitions,
             }) => (
-                id,
+                transactional_id,
                 producer,
                 partitions.clone(),
                 TransactionOperationV1::Verify,
             ),
             TxnRequest::AddPartitions(AddPartitionsParams {
-                transactional_id: id,
+                transactional_id,
                 producer,
                 protocol,
                 partitions,
             }) => {
-                let flatten_topic =
-                    |(topic, indexes): (&String, &std::collections::BTreeSet<i32>)| {
-                        let indexes = indexes.iter().map(|index| (topic.clone(), *index));
-                        indexes.collect::<Vec<_>>()
-                    };
+                let mut flattened = Vec::new();
+                for (topic, indexes) in partitions {
+                    flattened.extend(indexes.iter().map(|index| (topic.clone(), *index)));
+                }
 
                 let operation = match protocol {
                     TxnProtocol::Classic => TransactionOperationV1::AddClassic,
                     TxnProtocol::EpochPerTransaction => TransactionOperationV1::AddWithEpochs,
                 };
-                (
-                    id,
-                    producer,
-                    partitions.iter().flat_map(flatten_topic).collect(),
-                    operation,
-                )
+                (transactional_id, producer, flattened, operation)
             }
             _ => return None,
         };
 
         Some(Self {
             group: group.0,
-            transactional_id: id.clone(),
+            transactional_id: transactional_id.clone(),
             producer: producer.id.0,
             epoch: producer.epoch.0,
             partitions,
@@ -133,15 +127,16 @@ impl TransactionRequestV1 {
 
 /// Returns the wire code of a coordinator's error.
 fn encode_error(error: &Error) -> u16 {
-    let index = Error::ALL.iter().position(|listed| listed == error);
-    u16::try_from(index.expect("every error is listed"))
-        .expect("the number of errors fits in 16 bits")
+    let index = Error::ALL
+        .iter()
+        .position(|listed| listed == error)
+        .expect("every error is listed");
+    u16::try_from(index).expect("the number of errors fits in 16 bits")
 }
 
 /// Returns the coordinator's error for a wire code. Fails if the code is unknown.
 fn decode_error(code: u16) -> Result<Error, FrameError> {
-    let listed = Error::ALL.get(usize::from(code));
-    listed.copied().ok_or(FrameError)
+    Error::ALL.get(usize::from(code)).copied().ok_or(FrameError)
 }
 
 impl From<&CoordinatorResult<TxnReply>> for TransactionResponseV1 {
