@@ -110,6 +110,7 @@ pub(crate) fn coordinator_settings(image: &MetadataImage) -> CoordinatorSettings
         },
         ..CoordinatorSettings::default()
     };
+
     with_group_config(broker_wide, &image.broker_settings().group_defaults)
 }
 
@@ -121,6 +122,7 @@ fn with_group_config(
 ) -> CoordinatorSettings {
     settings.groups.consumer_session_timeout = config.consumer_session_timeout;
     settings.groups.consumer_heartbeat_interval = config.consumer_heartbeat_interval;
+
     settings.shares = ShareSettings {
         lock_duration: config.share.record_lock_duration,
         deliveries_max: config.share.deliveries_max,
@@ -128,10 +130,12 @@ fn with_group_config(
         session_timeout: config.share.session_timeout,
         ..settings.shares
     };
+
     settings.streams = StreamsSettings {
         session_timeout: config.streams.session_timeout,
         initial_delay: config.streams.initial_delay,
         standby_replicas: config.streams.standby_replicas,
     };
+
     settings
 }

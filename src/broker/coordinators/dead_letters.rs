@@ -72,6 +72,7 @@ impl DeadLetterDestination {
     pub(crate) fn new(topic: &TopicImage, source: &SharePartitionKey, source_topic: &str) -> Self {
         let settings = topic.settings();
         let partition_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
+
         Self {
             partition: PartitionKey {
                 topic: topic.id,
@@ -110,6 +111,7 @@ impl DeadLetterDestination {
             .iter()
             .take_while(|letter| letter.offset < originals.end);
         let mut letters = letters.peekable();
+
         for (header, batch) in iter_batches(&originals.batches).flatten() {
             if letters
                 .peek()
@@ -117,9 +119,11 @@ impl DeadLetterDestination {
             {
                 continue;
             }
+
             let Ok(records) = read_records(batch, ORIGINAL_BYTES_MAX) else {
                 continue;
             };
+
             for record in records.iter().map_while(Result::ok) {
                 // Compaction may have removed a letter's original.
                 while let Some(letter) = letters.next_if(|letter| letter.offset <= record.offset) {
@@ -132,12 +136,14 @@ impl DeadLetterDestination {
                 }
             }
         }
+
         // The remaining letters have no readable original.
         for letter in letters {
             if !packer.push(letter, None) {
                 break;
             }
         }
+
         packer.finish()
     }
 
@@ -148,6 +154,7 @@ impl DeadLetterDestination {
             DeadLetterCause::Rejected => "Offset rejected by client.",
             DeadLetterCause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
         };
+
         [
             ("__dlq.errors.topic", self.source_topic.clone()),
             ("__dlq.errors.partition", self.source.partition.to_string()),

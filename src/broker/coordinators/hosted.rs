@@ -108,6 +108,7 @@ impl HostedCoordinator {
             topics_deleted: deleted_topics,
             partitions_recovered: Vec::new(),
         };
+
         Self {
             instance,
             partition_label: partition,
@@ -162,6 +163,7 @@ impl HostedCoordinator {
                 | MetadataChange::PartitionRecovered { .. }
                 | MetadataChange::TopicDeleted { .. }
         );
+
         if let MetadataChange::TopicDeleted { topic, .. } = change {
             self.metadata_changes.topics_deleted.push(*topic);
         }
@@ -248,6 +250,7 @@ impl HostedCoordinator {
                     DeferredEffect::WriteDeadLetters(letters)
                 }
             };
+
             let condition = ReleaseCondition {
                 step_time: cx.step.now,
                 appended_before,
@@ -261,6 +264,7 @@ impl HostedCoordinator {
     pub(crate) fn snapshot_batches(&mut self, cx: &CoordinatorContext<'_>) -> Vec<BytesMut> {
         let mut effects = Vec::new();
         self.state_machine.snapshot(&cx.step, &mut effects);
+
         let snapshot = effects.into_iter().flat_map(|effect| match effect {
             CoordinatorEffect::Append { records, producer } => {
                 build_batches(&records, producer, cx.step.wall)
@@ -339,12 +343,14 @@ impl HostedCoordinator {
         if let Err(error) = write_capacity {
             return self.refuse_pending_requests(&error, cx);
         }
+
         if std::mem::take(&mut self.is_write_blocked) {
             tracing::info!(
                 partition = self.partition_label,
                 "this coordinator has resumed"
             );
         }
+
         let is_due = self
             .state_machine
             .deadline()
@@ -359,6 +365,7 @@ impl HostedCoordinator {
         if changes.topics_changed {
             self.step(CoordinatorEvent::TopicsChanged, cx);
         }
+
         if is_due {
             self.step(CoordinatorEvent::Tick, cx);
         }
@@ -416,18 +423,21 @@ impl HostedCoordinator {
         let transactional = header.attributes.is_transactional();
         let producer = transactional.then(|| producer_of(header));
         let records = read_records(batch, RECORDS_BYTES_MAX).map_err(|e| e.to_string())?;
+
         let mut result = Ok(());
         for record in records.iter() {
             let record = record.map_err(|e| e.to_string())?;
             let Some(key) = record.key else {
                 continue;
             };
+
             let replayed = ReplayedRecord {
                 key,
                 value: record.value,
                 timestamp: record.timestamp,
                 producer,
             };
+
             let outcome = if header.base_offset < cx.offset_floor {
                 self.state_machine.replay_recovered(&cx.step, &replayed)
             } else {
@@ -437,6 +447,7 @@ impl HostedCoordinator {
                 result = Err(error.to_string());
             }
         }
+
         result
     }
 

@@ -17,6 +17,7 @@ fn offset_commit_request() -> CoordinatorRequest {
         leader_epoch: LeaderEpoch::UNKNOWN,
         metadata: String::new(),
     };
+
     CoordinatorRequest::Group(groups::GroupRequest::Commit(OffsetCommitParams {
         group: "group".into(),
         membership: MemberIdentity {
@@ -37,6 +38,7 @@ fn offset_commit_request() -> CoordinatorRequest {
 fn with_cx(test: impl FnOnce(&mut CoordinatorContext<'_>)) -> Effects {
     let image = MetadataImage::default();
     let mut effects = Effects::default();
+
     test(&mut CoordinatorContext {
         step: CoordinatorEnv {
             now: Monotonic(1),
@@ -64,6 +66,7 @@ fn coordinators_take_turns() {
         let busy = coordinators.due_for_tick(Monotonic(1), false).into_iter();
         busy.map(|id| id.0).collect::<Vec<u64>>()
     };
+
     with_cx(|cx| {
         for id in 1..=3 {
             let machine = CoordinatorKind::Groups.new_coordinator(1);
@@ -75,9 +78,11 @@ fn coordinators_take_turns() {
         }
     });
     assert!(busy(&coordinators).is_empty());
+
     let topic = TopicId([1; 16]);
     coordinators.note_metadata_change(&MetadataChange::TopicCreated { topic });
     assert_eq!(busy(&coordinators), [1, 2, 3]);
+
     coordinators.mark_ticked(GroupId(2));
     assert_eq!(busy(&coordinators), [3, 1, 2]);
     coordinators.mark_ticked(GroupId(3));
@@ -92,6 +97,7 @@ fn requesters_on_two_nodes_with_the_same_slot_both_get_a_reply() {
         node: Some(NodeId(2)),
         ..local
     };
+
     let effects = with_cx(|cx| {
         let mut hosted = HostedCoordinator::new(
             1,
@@ -100,6 +106,7 @@ fn requesters_on_two_nodes_with_the_same_slot_both_get_a_reply() {
             Vec::new(),
         );
         hosted.finish_loading(cx);
+
         for requester in [local, remote] {
             hosted.handle_request(offset_commit_request(), requester, Ok(()), cx);
         }
@@ -108,6 +115,7 @@ fn requesters_on_two_nodes_with_the_same_slot_both_get_a_reply() {
         }
         hosted.release_deferred(cx);
     });
+
     let recipients: Vec<ReplyTo> = effects.replies.iter().map(|(to, _)| *to).collect();
     assert_eq!(recipients, [local, remote]);
 }
@@ -118,6 +126,7 @@ fn requesters_on_two_nodes_with_the_same_slot_both_get_a_reply() {
 fn without_a_lease_only_a_later_commit_lets_an_answer_go() {
     let requester = |slot| ReplyTo::local(CoreId(0), slot);
     let list = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
+
     with_cx(|cx| {
         cx.lease_end = None;
         let mut hosted = HostedCoordinator::new(
@@ -127,8 +136,10 @@ fn without_a_lease_only_a_later_commit_lets_an_answer_go() {
             Vec::new(),
         );
         hosted.finish_loading(cx);
+
         hosted.handle_request(offset_commit_request(), requester(1), Ok(()), cx);
         hosted.handle_request(list, requester(2), Ok(()), cx);
+
         let commit_all = |hosted: &mut HostedCoordinator, cx: &mut CoordinatorContext<'_>| {
             cx.appends
                 .drain(..)
@@ -140,8 +151,10 @@ fn without_a_lease_only_a_later_commit_lets_an_answer_go() {
                 .map(|(to, _)| to.slot)
                 .collect::<Vec<u64>>()
         };
+
         assert_eq!(commit_all(&mut hosted, cx), [1]);
         assert!(hosted.needs_tick(cx.step.now, false));
+
         hosted.handle_request(offset_commit_request(), requester(3), Ok(()), cx);
         assert_eq!(commit_all(&mut hosted, cx), [2, 3]);
     });

@@ -17,6 +17,7 @@ pub(crate) fn marker_parts(image: &MetadataImage, job: &WriteMarkersJob) -> Vec<
         let Some(topic) = image.topic_named(name) else {
             continue;
         };
+
         let indexes = indexes.iter().copied().map(PartitionIndex);
         let existing = indexes.filter(|index| topic.partition(*index).is_some());
         parts.extend(existing.map(|partition| MarkerPart {
@@ -36,5 +37,6 @@ pub(crate) fn marker_parts(image: &MetadataImage, job: &WriteMarkersJob) -> Vec<
             },
         }));
     }
+
     parts
 }

@@ -42,12 +42,14 @@ pub(super) fn build_batches(
         let value = record.value.as_deref();
         let pushed = builder.push(now, Some(key), value, &[]);
         pushed.expect("a coordinator's records are bounded by the requests that they come from");
+
         if builder.uncompressed_bytes() >= BATCH_BYTES_TARGET
             && let Some(full) = current.take()
         {
             finished.push(full.finish());
         }
     }
+
     finished.extend(current.map(BatchBuilder::finish));
     finished
 }

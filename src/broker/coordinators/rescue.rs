@@ -66,12 +66,14 @@ impl RescuedRecords {
             }
             return Ok(());
         }
+
         let transactional = header.attributes.is_transactional();
         for record in read_records(batch, RECORDS_BYTES_MAX)?.iter() {
             let record = record?;
             let Some(key) = record.key else {
                 continue;
             };
+
             let stored = CoordinatorRecord {
                 key: Bytes::copy_from_slice(key),
                 value: record.value.map(Bytes::copy_from_slice),
@@ -81,11 +83,13 @@ impl RescuedRecords {
                 self.keep_if_latest(self.record_count, stored);
                 continue;
             }
+
             let producer = producer_of(header);
             let pending = self.open_transactions.entry(producer.id);
             let (_, records) = pending.or_insert_with(|| (producer, Vec::new()));
             records.push((self.record_count, stored));
         }
+
         Ok(())
     }
 
@@ -113,6 +117,7 @@ impl RescuedRecords {
             ordered.extend(records.map(|(sequence, record)| (sequence, Some(producer), record)));
         }
         ordered.sort_unstable_by_key(|(sequence, ..)| *sequence);
+
         // A batch has only one producer, so group consecutive records by their producer.
         let mut runs: Vec<(Option<ProducerIdAndEpoch>, Vec<CoordinatorRecord>)> = Vec::new();
         for (_, producer, record) in ordered {
@@ -121,6 +126,7 @@ impl RescuedRecords {
                 _ => runs.push((producer, vec![record])),
             }
         }
+
         let runs = runs.iter();
         runs.flat_map(|(producer, records)| build_batches(records, *producer, now))
             .collect()
@@ -141,6 +147,7 @@ impl RescueFile {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut checksummed = self.term.0.to_le_bytes().to_vec();
         checksummed.extend_from_slice(&self.batches);
+
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&VERSION.to_le_bytes());
         bytes.extend_from_slice(&corelog_base::crc32c(&checksummed).to_le_bytes());
@@ -154,6 +161,7 @@ impl RescueFile {
         let version = u32::from_le_bytes(header.get(VERSION_FIELD)?.try_into().ok()?);
         let crc = u32::from_le_bytes(header.get(CRC_FIELD)?.try_into().ok()?);
         let term = u64::from_le_bytes(header.get(TERM_FIELD)?.try_into().ok()?);
+
         let is_intact =
             header.starts_with(&MAGIC) && crc == corelog_base::crc32c(bytes.get(CRC_FIELD.end..)?);
         (is_intact && version == VERSION).then(|| RescueFile {
@@ -182,6 +190,7 @@ mod tests {
         let mut rescued = RescuedRecords::default();
         add(&mut rescued, "in the transaction", Some(PRODUCER));
         add(&mut rescued, "outside of it", None);
+
         let batches = rescued.into_batches(NOW);
         let headers = batches.iter().map(|batch| BatchHeader::parse(batch));
         let are_pending = headers.map(|header| header.unwrap().attributes.is_transactional());
@@ -197,6 +206,7 @@ mod tests {
             key: Bytes::from_static(b"key"),
             value: Some(Bytes::from_static(value.as_bytes())),
         };
+
         let batch = build_batches(&[record], producer, NOW).remove(0);
         let header = BatchHeader::parse(&batch).unwrap();
         rescued.add_batch(&header, &batch).unwrap();
@@ -208,6 +218,7 @@ mod tests {
         let mut rescued = RescuedRecords::default();
         add(&mut rescued, "in the transaction", Some(producer));
         add(&mut rescued, "outside of it", None);
+
         let marker = EndMarker {
             committed: true,
             coordinator_epoch: 1,
@@ -216,6 +227,7 @@ mod tests {
         rescued
             .add_batch(&BatchHeader::parse(&marker).unwrap(), &marker)
             .unwrap();
+
         let (_, value) = &rescued.latest_by_key[&b"key"[..]];
         assert_eq!(value.as_deref(), Some(&b"outside of it"[..]));
     }

@@ -16,6 +16,7 @@ impl AdminRequest {
     /// first action of a list is on the resource that the part changes.
     pub fn required_actions(&self, image: &MetadataImage) -> Vec<Vec<ResourceAction>> {
         let on_cluster = |operation, part_count| vec![vec![cluster_action(operation)]; part_count];
+
         match self {
             Self::Envelope(_, request) => request.required_actions(image),
             Self::CreateTopics { topics, .. } => topics
@@ -65,6 +66,7 @@ impl AdminRequest {
         let Self::Envelope(caller, request) = self else {
             return Vec::new();
         };
+
         let check_action =
             |action: &ResourceAction| caller.authorize(image.users(), image.acls(), action);
         let check_part = |part: Vec<ResourceAction>| {
@@ -92,12 +94,14 @@ fn config_change_actions(
         ConfigResource::Group(name) => action(AlterConfigs, ResourceType::Group, name),
         ConfigResource::Brokers | ConfigResource::Broker(_) => cluster_action(AlterConfigs),
     }];
+
     for name in changes.iter().filter_map(ConfigChange::dead_letter_topic) {
         actions.push(topic_action(Write, name));
         if image.topic_named(name).is_none() {
             actions.push(topic_action(Create, name));
         }
     }
+
     actions
 }
 

@@ -143,6 +143,7 @@ impl BootState {
             restored,
             checkpoint,
         } = self.stashed.get_mut(&group)?;
+
         // If unflushed records were lost, the next start detects that by itself.
         let kept = match replica_count_in_log(restored) {
             Some(2..) => AckedDurability::OnOtherReplicas,
@@ -334,6 +335,7 @@ impl BootState {
             .filter(|(_, pending)| pending.deadline.is_some_and(|deadline| deadline <= now))
             .map(|(version, _)| *version)
             .collect();
+
         self.pending_starts
             .retain(|version, _| !overdue.contains(version));
         overdue
@@ -365,6 +367,7 @@ pub(crate) fn configuration_in_log(
         .iter()
         .filter(|entry| entry.kind == EntryKind::Members && entry.index <= through);
     let stored = restored.members.iter().map(|(index, data)| (*index, data));
+
     let (_, last) = changes
         .map(|entry| (entry.index, &entry.data))
         .chain(stored)
@@ -402,6 +405,7 @@ fn max_over_configurations(
     let count_in = |members: &Bytes| {
         Configuration::from_entry_data(members).map(|configuration| count(&configuration))
     };
+
     let mut count_max = restored
         .members
         .as_ref()
@@ -414,6 +418,7 @@ fn max_over_configurations(
             count_max.max(count_in(&change.data))
         };
     }
+
     count_max
 }
 
@@ -433,11 +438,14 @@ mod tests {
         let wait = |boot: &mut BootState, version, group| {
             boot.wait_for_groups(version, BTreeSet::from([GroupId(group)]), soon);
         };
+
         wait(&mut boot, 1, 7);
         boot.complete(&MetadataImage::default());
         wait(&mut boot, 2, 8);
+
         assert_eq!(boot.take_overdue_updates(late), [2]);
         assert!(!boot.is_ready());
+
         assert_eq!(boot.mark_group_started(GroupId(7)), [1]);
         assert!(boot.is_ready());
     }
@@ -461,6 +469,7 @@ mod tests {
             base_offset: Offset(0),
             next_offset: Offset(0),
         };
+
         let check = |commit, settled: Option<u64>, changes: &[LogEntry], expected| {
             let key = PartitionKey {
                 topic: TopicId([7; 16]),
@@ -472,6 +481,7 @@ mod tests {
             restored.hard_state.commit = LogIndex(commit);
             assert_eq!(replica_count_in_log(&restored), expected);
         };
+
         check(0, None, &[], None);
         check(0, Some(2), &[], Some(2));
         check(3, None, &[change(5, 3)], Some(3));

@@ -140,10 +140,12 @@ impl Controller {
             is_planning_due: false,
             failure: None,
         };
+
         let deleted = replay.deleted.topics().cloned().collect();
         let deleted = controller.publish(UpdateContent::Deleted(deleted), Vec::new());
         let records = vec![replay.image.snapshot()];
         let initial_image = controller.publish(UpdateContent::Records(records), Vec::new());
+
         (controller, vec![deleted, initial_image])
     }
 
@@ -162,6 +164,7 @@ impl Controller {
             // The proposals may still commit under another leader, so their outcome is unknown.
             return self.fail_proposals_from(Offset(0), &Error::TimedOut, effects);
         }
+
         if !self.is_leader {
             self.is_leader = true;
             self.is_ready = false;
@@ -189,11 +192,13 @@ impl Controller {
             ));
             return;
         }
+
         if self.failure.is_none() {
             tracing::error!(
                 "the metadata log has failed, and all further changes are refused: {reason}"
             );
         }
+
         let error = Error::Storage(reason.to_owned());
         self.fail_proposals_from(Offset(0), &error, effects);
         self.failure = Some(error);
@@ -226,6 +231,7 @@ impl Controller {
             self.planned_image = committed.clone();
             self.is_ready = true;
         }
+
         vec![self.publish(UpdateContent::Complete, Vec::new())]
     }
 
@@ -263,11 +269,13 @@ impl Controller {
             );
             return effects.reply(reply_to, ShardReply::Admin(Err(Error::TimedOut)));
         }
+
         // A finished move or a node's new state may allow further moves.
         self.is_planning_due |= matches!(
             request.without_envelope(),
             AdminRequest::CompleteReassignment { .. } | AdminRequest::SetNodeState { .. }
         );
+
         // A node that is refused admission keeps retrying, so a refusal by a stale leader is
         // harmless.
         let requester_retries = matches!(request, AdminRequest::AdmitNode(_));
@@ -278,6 +286,7 @@ impl Controller {
             self.observer.observed(),
             random,
         );
+
         // This node may have been deposed without noticing. So a reply that refuses the change, or
         // finds it done already, is valid only once a later entry has committed. An empty entry is
         // enough.
@@ -292,6 +301,7 @@ impl Controller {
         } else if self.proposed.is_empty() {
             return effects.reply(reply_to, ShardReply::Admin(Ok(reply)));
         }
+
         // A request without records waits too: its reply may rest on a proposal that can still be
         // lost.
         self.proposed.push_back((self.next_offset, reply_to, reply));
@@ -306,9 +316,11 @@ impl Controller {
         effects: &mut Effects,
     ) {
         self.observer.update(now, &self.planned_image, observed);
+
         let has_left = |node| self.is_ready && self.planned_image.node(node).is_none();
         self.observer
             .retain_disks(|node| self.is_leader && !has_left(node));
+
         self.is_planning_due = true;
         self.plan_automatic_changes(effects);
     }
@@ -332,15 +344,18 @@ impl Controller {
         {
             return;
         }
+
         let records = plan_maintenance(&self.planned_image, self.observer.observed());
         if records.is_empty() {
             return;
         }
+
         for record in &records {
             log_automatic_change(record);
             // The returned change is ignored, because groups start only from committed records.
             let _ = self.planned_image.apply(record);
         }
+
         self.propose(&records, effects);
     }
 
@@ -399,6 +414,7 @@ impl Controller {
             if entry.kind != EntryKind::Metadata {
                 continue;
             }
+
             let mut replies = Vec::new();
             while let Some((end, _, _)) = self.proposed.front()
                 && *end <= entry.next_offset
@@ -406,11 +422,13 @@ impl Controller {
             {
                 replies.push((reply_to, reply));
             }
+
             let records = corelog_cluster::decode(&entry.data).unwrap_or_else(|error| {
                 panic!("committed metadata at index {}: {error}", entry.index)
             });
             let is_snapshot = matches!(records.first(), Some(MetadataRecord::Snapshot(_)));
             published.push(self.publish(UpdateContent::Records(records), replies));
+
             if is_snapshot && let Some(term_before) = term_at(LogIndex(entry.index.0 - 1)) {
                 self.snapshot_index = entry.index;
                 self.snapshot_proposed = false;
@@ -422,6 +440,7 @@ impl Controller {
                 });
             }
         }
+
         let applied = self.applied_index;
         let reached = self
             .index_waiters
@@ -429,6 +448,7 @@ impl Controller {
         for IndexWaiter { reply_to, .. } in reached.collect::<Vec<_>>() {
             self.reply_when_applied(reply_to, effects);
         }
+
         published
     }
 
@@ -444,6 +464,7 @@ impl Controller {
             desired: index.min(consensus.log_start_max(GroupId::METADATA)),
             replicated: consensus.log_start_max_for_all(GroupId::METADATA),
         };
+
         let allowed = self
             .log_start_delay
             .allowed_start(starts, now, LAGGING_MEMBER_WAIT_MAX);
@@ -512,6 +533,7 @@ impl Controller {
     ) -> PublishedUpdate {
         self.published_version += 1;
         let version = self.published_version;
+
         let cores = (0..self.core_count).map(CoreId).collect_tree();
         let pending = PendingUpdate {
             remaining_cores: cores,
@@ -519,6 +541,7 @@ impl Controller {
             waiters: Vec::new(),
         };
         self.applying.insert(version, pending);
+
         PublishedUpdate { version, content }
     }
 
@@ -533,6 +556,7 @@ impl Controller {
         let Some(pending) = self.applying.get_mut(&version) else {
             return;
         };
+
         pending.remaining_cores.remove(&core);
         if pending.remaining_cores.is_empty()
             && let Some(pending) = self.applying.remove(&version)
@@ -569,6 +593,7 @@ impl Controller {
                 .consensus_inputs
                 .push(ConsensusInput::Corrupt { group, is_corrupt });
         }
+
         if is_peer_corrupt {
             self.propose_snapshot(effects);
         }

@@ -21,6 +21,7 @@ fn leader(voter_count: i32) -> Controller {
         applied_index: LogIndex(0),
         restored: None,
     };
+
     let (mut controller, _) = Controller::new(NODE, 1, voters.collect(), &replay);
     change_leader(&mut controller, NODE, 1);
     controller.handle_leader_ready(&replay.image);
@@ -51,6 +52,7 @@ type ReplyError = Option<Error>;
 fn replies_of(step: impl FnOnce(&mut Effects)) -> Vec<(u64, ReplyError)> {
     let mut effects = Effects::default();
     step(&mut effects);
+
     let replies = effects
         .replies
         .into_iter()
@@ -76,11 +78,13 @@ fn only_changes_that_can_never_commit_are_retried() {
     for slot in [1, 2, 3] {
         assert!(request_change(&mut controller, slot).is_empty());
     }
+
     // The log ended at offset 1, so these are the offsets 1, 2 and 3.
     let refused = replies_of(|effects| controller.handle_refused_proposal(Offset(2), effects));
     let retriable = || Some(Error::NotController { leader: None });
     assert_eq!(refused, [(2, retriable()), (3, retriable())]);
     assert_eq!(request_change(&mut controller, 4), [(4, retriable())]);
+
     let replaced = change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(replaced, [(1, Some(Error::TimedOut))]);
 }
@@ -90,9 +94,11 @@ fn a_leader_that_gets_others_knows_what_it_has_proposed() {
     let mut controller = leader(1);
     request_change(&mut controller, 1);
     let planned = controller.planned_image.clone();
+
     change_leader(&mut controller, NODE, 2);
     controller.handle_leader_ready(&MetadataImage::default());
     assert_eq!(controller.planned_image, planned);
+
     // Another node may have led meanwhile.
     change_leader(&mut controller, NodeId(2), 3);
     change_leader(&mut controller, NODE, 4);
@@ -112,6 +118,7 @@ fn a_node_that_can_follow_the_metadata_no_more_ends() {
 fn the_only_metadata_replica_refuses_changes_when_it_has_failed() {
     let mut controller = leader(1);
     request_change(&mut controller, 1);
+
     let storage = || Some(Error::Storage("a disk".into()));
     let failed = replies_of(|effects| {
         controller.fail("a disk", false, effects);
@@ -128,9 +135,11 @@ fn a_wait_for_entries_that_do_not_commit_ends_at_its_deadline() {
     let deadline = NOW + Duration::from_secs(1);
     let reply_to = ReplyTo::local(CoreId(1), 5);
     controller.publish_caught_up();
+
     controller.wait_for_index(reply_to, LogIndex(9), deadline, &mut effects);
     controller.expire_index_waiters(NOW, &mut effects);
     assert!(effects.replies.is_empty());
+
     controller.expire_index_waiters(deadline, &mut effects);
     assert!(matches!(
         effects.replies[..],
@@ -155,6 +164,7 @@ fn a_change_that_somebody_has_proposed_already_is_not_there_yet() {
         };
         (ReplyTo::local(CoreId(0), slot), request)
     };
+
     for slot in [1, 2] {
         let (reply_to, request) = register(slot);
         let replies = replies_of(|effects| {
@@ -162,6 +172,7 @@ fn a_change_that_somebody_has_proposed_already_is_not_there_yet() {
         });
         assert!(replies.is_empty(), "{replies:?}");
     }
+
     let lost = change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(lost, [1, 2].map(|slot| (slot, Some(Error::TimedOut))));
 }
@@ -174,13 +185,16 @@ fn a_leader_of_several_refuses_nothing_before_it_knows_that_it_still_leads() {
         let reply_to = ReplyTo::local(CoreId(0), 1);
         replies_of(|effects| controller.handle_admin_request(reply_to, request, &|| 0, effects))
     };
+
     let mut controller = leader(3);
     // One entry is enough for all requests that arrive meanwhile.
     let next = controller.next_offset.plus(1);
     assert!(delete(&mut controller).is_empty() && delete(&mut controller).is_empty());
     assert_eq!(controller.next_offset, next);
+
     let replaced = change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(replaced, [1, 1].map(|slot| (slot, Some(Error::TimedOut))));
+
     assert_eq!(delete(&mut leader(1)), [(1, None)]);
 }
 
@@ -201,6 +215,7 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
             controller.handle_admin_request(ReplyTo::local(CoreId(0), 1), request, &|| 0, effects)
         })
     };
+
     let cluster = ClusterId([5; 16]);
     for id in 1..=3 {
         if id > 1 {
@@ -213,6 +228,7 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
         let node = node(id);
         let _ = admin(AdminRequest::RegisterNode { cluster, node });
     }
+
     let plan = |controller: &mut Controller| {
         let mut effects = Effects::default();
         controller.observe_and_plan(Monotonic(0), ObservedState::default(), &mut effects);
@@ -225,14 +241,17 @@ fn a_controller_does_by_itself_what_the_cluster_needs() {
             });
         proposed.flatten().collect::<Vec<_>>()
     };
+
     let records = plan(&mut controller);
     assert!(
         matches!(&records[..], [MetadataRecord::Voters(voters), MetadataRecord::Learners(rest)]
             if voters.len() == 3 && rest.is_empty()),
         "{records:?}"
     );
+
     // The changes are proposed already.
     assert_eq!(plan(&mut controller), []);
+
     change_leader(&mut controller, NodeId(2), 2);
     assert_eq!(plan(&mut controller), []);
 }
@@ -253,6 +272,7 @@ fn a_node_that_has_just_come_back_is_a_target_at_once() {
     let register = AdminRequest::RegisterNode { cluster, node };
     let _ =
         replies_of(|effects| controller.handle_admin_request(reply_to, register, &|| 0, effects));
+
     for is_reachable in [false, true] {
         controller.observer_mut().set_reachable(NODE, is_reachable);
         let topics = vec![corelog_cluster::TopicSpec {
@@ -267,6 +287,7 @@ fn a_node_that_has_just_come_back_is_a_target_at_once() {
             topics,
             validate_only,
         };
+
         let _ =
             replies_of(|effects| controller.handle_admin_request(reply_to, create, &|| 7, effects));
         assert_eq!(
@@ -294,6 +315,7 @@ fn changes_do_not_pile_up_while_nothing_commits() {
     for slot in 0..UNCOMMITTED_CHANGES_MAX as u64 {
         assert!(request_change(&mut controller, slot).is_empty());
     }
+
     let planned = controller.planned_image.clone();
     assert_eq!(
         request_change(&mut controller, 0),

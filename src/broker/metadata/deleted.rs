@@ -46,6 +46,7 @@ impl DeletedTopics {
                 self.name_counts.remove(&oldest);
             }
         }
+
         self.topics.push_back((topic, name.to_owned()));
         *self.name_counts.entry(name.to_owned()).or_default() += 1;
         self.recent_names.insert(name.to_owned(), None);
@@ -71,6 +72,7 @@ impl DeletedTopics {
         {
             self.groups.remove(&oldest);
         }
+
         self.group_order.push_back(group);
         self.groups.insert(group);
     }
@@ -121,6 +123,7 @@ mod tests {
             deleted.record_topic(TopicId([2; 16]), "b");
         }
         assert_eq!(deleted.name_counts.len(), 2);
+
         deleted.record_topic(TopicId([3; 16]), "b");
         assert_eq!(
             deleted.name_counts,

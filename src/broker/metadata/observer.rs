@@ -36,6 +36,7 @@ impl ClusterObserver {
         self.moves_first_seen = epochs
             .map(|epoch| (epoch, first_seen(epoch)))
             .collect_tree();
+
         let slow = self
             .moves_first_seen
             .iter()

@@ -121,6 +121,7 @@ impl ReplicaPlacement {
         if restored.is_some_and(|restored| self.is_corrupt_sole_voter(restored)) {
             return 1;
         }
+
         let count_in_log = restored.and_then(replica_count_in_log);
         count_in_log.unwrap_or(0).max(1 + self.remote_members.len())
     }
@@ -130,6 +131,7 @@ impl ReplicaPlacement {
         if restored.corruption.is_empty() || !self.is_sole_replica() {
             return false;
         }
+
         // A lost entry after the settled end may have made others voters. In that case they have
         // every record, and need this replica's vote to lead.
         let is_settled = restored
@@ -187,6 +189,7 @@ pub(crate) fn open_replica(
         settings: image.topic_settings(key.topic),
         offset_floor: image.offset_floor(key.topic, key.partition),
     };
+
     let config = log_config(&assignment);
     let log = &env.log;
     let state = match restored {
@@ -214,9 +217,11 @@ pub(crate) fn open_replica(
             RestoredPartition::without_files(deleted.new_partition(name), failure.or(corruption))
         }
     };
+
     if let Some(topic) = image.topic(key.topic) {
         log.set_name(*group, format!("{}-{}", topic.name, key.partition));
     }
+
     // A log without an id matches any replica, even a later one to which a recovery has given
     // another history. So record the id. The log of a survivor gets its new id with the forced
     // configuration instead.
@@ -226,6 +231,7 @@ pub(crate) fn open_replica(
     if state_loss == StateLoss::Votes {
         log.set_lost_state(*group, true);
     }
+
     let log_key = log
         .slot(*group)
         .map_or(GroupTableKey::Id(*group), GroupTableKey::Slot);
@@ -246,6 +252,7 @@ fn term_from_clock(now: TimestampMs) -> Term {
     /// The highest term that a clock can yield. It leaves terms for later elections, even if the
     /// clock is decades ahead.
     const TERM_MAX: i64 = i32::MAX as i64 - (1 << 24);
+
     let seconds_since_2024 = now.0 / 1_000 - SECONDS_UNTIL_2024;
     let minutes_since_1970 = now.0 / 60_000;
     let term = seconds_since_2024.max(minutes_since_1970);
@@ -274,6 +281,7 @@ pub(crate) fn read_only_term(
         let mut corruption = restored.corruption.iter();
         corruption.any(|range| range.last == LogIndex(u64::MAX))
     });
+
     if has_lost_end {
         recovery_term(now, stored)
     } else {
@@ -335,6 +343,7 @@ pub(crate) fn create_raft_group(
         may_be_outdated: restored.is_some(),
         ..restored.unwrap_or_default()
     };
+
     let is_preferred = spec
         .voters
         .first()
@@ -345,6 +354,7 @@ pub(crate) fn create_raft_group(
         .and_then(|(_, encoded)| Configuration::from_entry_data(encoded));
     let members = stored.map_or_else(|| spec.voters.clone(), |stored| stored.members());
     let is_lone = members.len() == 1 && members[0].id == replica_id;
+
     effects
         .consensus_inputs
         .push(ConsensusInput::Create { spec, restored });
@@ -386,6 +396,7 @@ pub(crate) fn create_metadata_log(env: &CoreEnv) {
         retention_age: None,
         ..GroupConfig::default()
     };
+
     let log = &env.log;
     let created = log.create_group(
         GroupId::METADATA,
@@ -465,6 +476,7 @@ mod tests {
             remote_members: Vec::new(),
             id_before_recovery: None,
         };
+
         assert_eq!(placement.target_for(1), None);
         assert_eq!(placement.target_for(101), Some(target));
     }
@@ -490,6 +502,7 @@ mod tests {
             remote_members: vec![member(2), member(3)],
             id_before_recovery: None,
         };
+
         let mut restored = empty_log(GroupId(7), key, Term(1));
         restored.settled.index = LogIndex(2);
         let set_members = |restored: &mut RestoredGroup, voters: &[i32], before: &[i32]| {
@@ -502,8 +515,10 @@ mod tests {
             };
             restored.members = Some((LogIndex(1), configuration.encode()));
         };
+
         set_members(&mut restored, &[1], &[]);
         assert_eq!(placement.replica_count(Some(&restored)), 3);
+
         restored.corruption.push(CorruptRange {
             first: LogIndex(2),
             last: LogIndex(2),
@@ -511,6 +526,7 @@ mod tests {
             next_offset: Offset(1),
         });
         assert_eq!(placement.replica_count(Some(&restored)), 1);
+
         // Another replica is a voter, or was one before a change that may be unfinished.
         for (voters, before) in [
             (&[1, 2][..], &[][..]),
@@ -525,12 +541,15 @@ mod tests {
                 "{voters:?} {before:?}"
             );
         }
+
         // The entry that gave others their vote may be lost.
         set_members(&mut restored, &[1], &[]);
         restored.corruption[0].last = LogIndex(u64::MAX);
         assert_eq!(placement.replica_count(Some(&restored)), 3);
+
         let others = std::mem::take(&mut placement.remote_members);
         assert_eq!(placement.replica_count(Some(&restored)), 1);
+
         placement.replicas = (1..=3).map(member).collect();
         placement.remote_members = others;
         restored.corruption[0].last = LogIndex(2);
@@ -549,6 +568,7 @@ mod tests {
             });
             config.retention_age.is_none() && config.retention_bytes.is_none()
         };
+
         assert!(kept(false, true));
         assert!(!kept(true, true) && !kept(true, false));
     }
@@ -558,8 +578,10 @@ mod tests {
         let mut settings = MetadataImage::default().topic_settings(TopicId::ZERO);
         let lag = Duration::from_secs(5);
         settings.compaction.lag_max = Some(lag);
+
         let config = group_config(&settings);
         assert!(config.compaction.is_none() && config.segment_age_max == settings.segment_age);
+
         settings.cleanup.compact = true;
         let config = group_config(&settings);
         assert_eq!(config.segment_age_max, lag);

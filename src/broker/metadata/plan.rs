@@ -173,6 +173,7 @@ impl<'a> RequestPlanner<'a> {
         } else {
             (std::mem::take(planned), Some(planned))
         };
+
         RequestPlanner {
             random,
             image,
@@ -189,10 +190,12 @@ impl<'a> RequestPlanner<'a> {
             let mut id = [0u8; 16];
             id[..8].copy_from_slice(&(self.random)().to_be_bytes());
             id[8..].copy_from_slice(&(self.random)().to_be_bytes());
+
             // The version and variant of a random UUID (RFC 9562).
             id[6] = id[6] & 0x0f | 0x40;
             id[8] = id[8] & 0x3f | 0x80;
             let id = TopicId(id);
+
             // Clients print ids in base64, and tools take a leading '-' for an option.
             if id.0[0] >> 2 != BASE64_DASH && self.image.topic(id).is_none() {
                 return id;
@@ -228,6 +231,7 @@ impl<'a> RequestPlanner<'a> {
                 ),
             }));
         }
+
         self.add_records(records);
         Ok(())
     }
@@ -310,6 +314,7 @@ impl<'a> RequestPlanner<'a> {
         id: TopicId,
     ) -> Result<CreatedTopic> {
         self.plan_part(|image| plan_create_topic(image, observed, spec, id))?;
+
         let topic = self.image.topic(id).expect("the topic was just created");
         let partitions = i32::try_from(topic.partition_count()).expect("bounded by the plan");
         Ok(CreatedTopic {
@@ -331,6 +336,7 @@ impl<'a> RequestPlanner<'a> {
         // Record a change of ACL enforcement in the same entry as its cause, so that no node can
         // start without ACLs in between.
         self.add_records(self.image.plan_acl_scope());
+
         match self.write_back {
             Some(planned) => {
                 *planned = self.image;
@@ -356,6 +362,7 @@ mod tests {
         let mut image = MetadataImage::default();
         let mut planner = RequestPlanner::new(&mut image, &|| 0, false);
         let changes = |count| vec![MetadataRecord::ProducerIds { next: 1 }; count];
+
         assert_eq!(planner.plan_part(|_| Ok(changes(RECORDS_MAX))), Ok(()));
         let message = planner
             .plan_part(|_| Ok(changes(1)))

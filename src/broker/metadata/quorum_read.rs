@@ -35,6 +35,7 @@ impl QuorumReadResponse {
             Err(Error::NotController { leader }) => *leader,
             Err(_) => None,
         };
+
         Self {
             node,
             controller,
@@ -115,11 +116,14 @@ pub(crate) fn majority_times(
         times.sort_unstable();
         times
     };
+
     let steady_times = sorted(|clock| clock.steady);
     let wall_times = sorted(|clock| clock.wall);
+
     let silent_count = members.len() - from_members().count();
     // The element at index `half` completes a majority, counted from either end.
     let half = usize::midpoint(steady_times.len(), silent_count);
+
     Some(ClusterTime {
         lower_bound: steady_times.iter().rev().nth(half).copied(),
         upper_bound: *steady_times.get(half).or(steady_times.last())?,
@@ -146,6 +150,7 @@ mod tests {
                 }),
             };
             let responses: Vec<QuorumReadResponse> = (0..).zip(clocks).map(response).collect();
+
             let reached = reached.map(TimestampMs);
             let latest = TimestampMs(latest);
             let comparison = majority_times(&(0..count).map(NodeId).collect(), &responses);
@@ -161,6 +166,7 @@ mod tests {
                 "{clocks:?}"
             );
         };
+
         check(1, &[7, 900], Some(7), 7);
         check(2, &[900, 7], Some(7), 900);
         check(3, &[900, 7, 8], Some(8), 8);
@@ -192,6 +198,7 @@ mod tests {
                 "{named:?}"
             );
         };
+
         check(&[(1, Some(1)), (3, Some(1))], true);
         check(&[(1, Some(1)), (2, Some(3)), (3, None)], false);
         check(&[(1, Some(1)), (4, Some(1)), (5, Some(1))], false);

@@ -39,6 +39,7 @@ pub(crate) fn apply_entry(
     if entry.kind != EntryKind::Metadata {
         return Ok(());
     }
+
     let records = corelog_cluster::decode(&entry.data)
         .map_err(|error| format!("metadata at index {}: {error}", entry.index))?;
     for record in &records {
@@ -48,5 +49,6 @@ pub(crate) fn apply_entry(
         // The returned change is ignored, because replicas start from the final image.
         let _ = image.apply(record);
     }
+
     Ok(())
 }

@@ -198,6 +198,7 @@ mod tests {
             topics: vec![spec.clone()],
             validate_only: false,
         };
+
         let blank = image.clone();
         let [first, second] = plan_twice(&mut image, &create, &blank);
         assert!(
@@ -205,6 +206,7 @@ mod tests {
             "{first:?}"
         );
         assert_eq!(second, first);
+
         // The topic existed before, or another client has created a different one.
         let known = image.clone();
         let other = |spec| AdminRequest::CreateTopics {
@@ -219,6 +221,7 @@ mod tests {
             configs: vec![("cleanup.policy".to_owned(), Some("compact".to_owned()))],
             ..spec
         });
+
         for (request, before) in [(&create, &known), (&larger, &blank), (&compacted, &blank)] {
             let [_, reply] = plan_twice(&mut image, request, before);
             let AdminReply::Created(outcomes) = reply else {
@@ -246,6 +249,7 @@ mod tests {
         plan(&mut image, &create);
         let known = image.clone();
         let id = image.topic_named("t").unwrap().id;
+
         let grow = AdminRequest::AddPartitions {
             topics: vec![NewPartitions {
                 topic: "t".to_owned(),
@@ -262,6 +266,7 @@ mod tests {
                 [done.clone(), done]
             );
         }
+
         let unknown = AdminRequest::DeleteTopics(vec![TopicId([9; 16])]);
         let [first, second] = plan_twice(&mut image, &unknown, &known);
         assert!(matches!(&first, AdminReply::Done(outcomes) if outcomes[0].is_err()));

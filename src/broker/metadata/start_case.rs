@@ -150,6 +150,7 @@ mod tests {
         let pairs = logs
             .into_iter()
             .flat_map(|log| ANY.iter().map(move |directory| (log, *directory)));
+
         pairs.flat_map(|(log, directory)| {
             [false, true].map(|is_only| StartFacts {
                 log,

@@ -60,6 +60,7 @@ impl MetadataDelta {
         if let Some((id, name)) = topic_deleted_by(record, image) {
             self.deleted_topics.push((id, name.to_owned()));
         }
+
         let change = image.apply(record);
         match record {
             MetadataRecord::Node(node) => self.updated_nodes.push(node.clone()),
@@ -69,6 +70,7 @@ impl MetadataDelta {
             MetadataRecord::NodeRemoved(node) => self.removed_nodes.push(*node),
             _ => {}
         }
+
         if change == MetadataChange::Everything {
             self.updated_nodes.extend(image.nodes().cloned());
             self.updated_nodes
@@ -84,8 +86,10 @@ fn deletions_implied_by(image: &MetadataImage, record: &MetadataRecord) -> Vec<M
     let MetadataRecord::Snapshot(_) = record else {
         return Vec::new();
     };
+
     let mut snapshot_image = MetadataImage::default();
     let _ = snapshot_image.apply(record);
+
     let deleted = image
         .topics()
         .filter(|topic| snapshot_image.topic(topic.id).is_none());

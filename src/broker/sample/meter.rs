@@ -58,6 +58,7 @@ impl ShardMeter {
                 flushed_at: None,
             });
         }
+
         // The batch is delayed by the same cause as the newest probe, so that probe represents it.
         // A later probe would count it as fast.
         let last = self.probes.iter().rposition(|probe| probe.group == group);
@@ -113,10 +114,12 @@ impl ShardMeter {
         let Some(last) = entries.last() else {
             return;
         };
+
         self.probes.retain(|probe| {
             let Some(appended_at) = probe.append_time_if_covered(group, last.index) else {
                 return true;
             };
+
             if self.commits.len() < COMMITS_MAX {
                 let now = now();
                 // The followers may commit a batch before the leader has flushed it.
@@ -157,6 +160,7 @@ impl ShardMeter {
         let commits = Vec::with_capacity(self.commits.len());
         let mut delivered = IdMap::default();
         delivered.reserve(self.delivered_bytes.len());
+
         CoreSample {
             commits: std::mem::replace(&mut self.commits, commits),
             delivered_bytes: std::mem::replace(&mut self.delivered_bytes, delivered),
@@ -195,6 +199,7 @@ mod tests {
             next_offset: Offset(0),
             data: Default::default(),
         };
+
         let stalled = GroupId(1);
         let other = GroupId(2);
         for (group, index) in (1..=100).map(|index| (stalled, index)).chain([(other, 1)]) {
@@ -208,9 +213,11 @@ mod tests {
             meter.record_append(group, &[entry(index)], clock_at(0));
             meter.end_turn();
         }
+
         meter.record_commit(other, &[entry(1)], clock_at(1));
         meter.record_flush(stalled, LogIndex(100), clock_at(2));
         meter.record_commit(stalled, &[entry(100)], clock_at(900));
+
         let commits = meter.take_sample().commits;
         let weight = |flush, replication| {
             let times = [flush, replication].map(Duration::from_millis);

@@ -22,11 +22,13 @@ pub(crate) fn start_cluster_sample(view: &View<'_>, image: Arc<MetadataImage>) -
     } else {
         voters
     };
+
     let reachable = voters.iter().filter(|voter| view.can_reach(**voter));
     let leadership = view.leadership(GroupId::METADATA);
     let now = view.now();
     let out_of_sync = view.status.out_of_sync(GroupId::METADATA);
     let lost = view.status.unreachable_nodes();
+
     ClusterSample {
         controller: view.status.effective_leader(leadership, &voters),
         has_quorum: 2 * reachable.count() > voters.len(),
@@ -57,10 +59,12 @@ pub(crate) fn count_partition(
         .status
         .effective_leader(view.leadership(partition.group), &nodes);
     let out_of_sync = view.status.missing_replicas(partition.group, &nodes);
+
     sample.leader_count += u32::from(leader == Some(view.node));
     for replica in &out_of_sync {
         *sample.out_of_sync.entry(replica.node).or_default() += 1;
     }
+
     let is_under_replicated =
         !out_of_sync.is_empty() || view.status.has_too_few_voters(topic, partition);
     if is_under_replicated || leader.is_none() {
@@ -68,6 +72,7 @@ pub(crate) fn count_partition(
         let min_isr = nodes
             .len()
             .min(topic.settings().min_insync_replicas as usize);
+
         let degraded = sample.degraded.entry(topic.id).or_default();
         degraded.offline += u32::from(leader.is_none());
         degraded.under_replicated += u32::from(leader.is_some());

@@ -66,12 +66,14 @@ impl Shard {
         } else {
             self.status.set_reachability(node, reachability)
         }
+
         self.leaders.route_changes().notify();
         if let Some(controller) = &mut self.controller {
             controller
                 .observer_mut()
                 .set_reachable(node, self.status.unreachable_since(node).is_none());
         }
+
         if !reachability.is_reachable {
             // Forget the node's leaderships, except those whose end consensus on this core will
             // report.
@@ -173,9 +175,11 @@ impl Shard {
         let log_stats = self.env.log.core_stats();
         let view = self.view();
         let mut findings = self.findings.clone();
+
         if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
             health::drains::add_findings(view.image, controller.observed(), &mut findings);
         }
+
         health::core_findings(&view, &log_stats, &self.repairs, &findings)
     }
 

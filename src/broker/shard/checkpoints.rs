@@ -49,6 +49,7 @@ impl ProducerStateSource for CheckpointSource {
         let shard = self.0.with(|shard| shard.clone());
         let shard = shard.expect("the shard is attached before the log settles");
         let shard = shard.upgrade()?;
+
         shard.with(|shard| match shard.reader(group) {
             Ok(replica) => Some(replica.checkpoint()),
             // The replica may not have started yet.

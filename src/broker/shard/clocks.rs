@@ -35,10 +35,12 @@ impl Shard {
             self.findings.clear(CLOCK_SKEW, FindingSubject::Node);
         }
         self.env.update_clock();
+
         // Don't warn during startup, because the other nodes may still confirm the clock.
         if self.env.core() != METADATA_CORE || !self.boot.is_ready() {
             return;
         }
+
         let rt = &self.env.rt;
         let findings = &mut self.findings;
         let mut was_reported = false;
@@ -46,6 +48,7 @@ impl Shard {
             was_reported |= findings.message(CLOCK_JUMP, subject).is_some();
             findings.clear(CLOCK_JUMP, subject);
         }
+
         let Some(ahead_ms) = self.env.clock.jump_ms(rt.now(), rt.wall()) else {
             return;
         };
@@ -57,6 +60,7 @@ impl Shard {
         if !was_reported {
             tracing::warn!(node = self.env.node.0, "{message}");
         }
+
         let majority_time = self.env.clock.majority_wall_time(rt.now());
         let is_shared = majority_time
             .is_some_and(|time| rt.wall().0.saturating_sub(time.0) <= CLOCK_SKEW_MS_MAX);
@@ -81,10 +85,12 @@ impl Shard {
         let Some(comparison) = majority_times(&member_nodes(&self.image), responses) else {
             return;
         };
+
         let env = &mut self.env;
         env.clock
             .apply_cluster_time(comparison, env.rt.now(), env.rt.wall());
         env.update_clock();
+
         // Compare wall clocks with each other. The steady times all lag after a stop of the
         // cluster.
         if let Some(reached) = comparison.wall_lower_bound
@@ -124,6 +130,7 @@ fn describe_skew(
             "another node's, and too few nodes agree to show which is right: check all clocks",
         )
     };
+
     Some(format!(
         "its clock is {} {explanation}",
         format_skew(skew_ms)
@@ -153,6 +160,7 @@ mod tests {
                 &(minute(reached)..=minute(not_passed)),
             )
         };
+
         assert_eq!([describe(9, 8, 8), describe(0, 0, 9)], [None, None]);
         for (message, expected) in [
             (describe(9, 0, 0), "9 min ahead of the clocks of most nodes"),

@@ -17,6 +17,7 @@ impl Shard {
         if self.env.log.disk_fill() > DiskFill::Free {
             message.set_disk_full();
         }
+
         let group = message.group();
         message.set_log_start(|| Some(self.replicas.get(&group)?.partition().local_start()));
     }

@@ -41,6 +41,7 @@ impl Shard {
         let (controller, initial_updates) = Controller::new(node, cores, voters, replay);
         self.controller = Some(controller);
         self.publish_updates(initial_updates, effects);
+
         let restored = replay.restored.as_ref();
         let (spec, target) = self.metadata_group_spec();
         let state_loss = if self.boot.has_peers() {
@@ -54,6 +55,7 @@ impl Shard {
             // or an operator has recovered it.
             StateLoss::Nothing
         };
+
         if restored.is_none() {
             create_metadata_log(&self.env);
         }
@@ -61,6 +63,7 @@ impl Shard {
             let log = &self.env.log;
             log.set_lost_state(GroupId::METADATA, state_loss.includes_votes());
         }
+
         self.start_engine(spec, target, restored, state_loss, effects);
     }
 
@@ -75,6 +78,7 @@ impl Shard {
             .find(|member| member.node == self.env.node)
             .expect("each node has a replica of the metadata")
             .id;
+
         let group = GroupId::METADATA;
         let spec = GroupSpec {
             group,
@@ -124,6 +128,7 @@ impl Shard {
                 }
                 self.image = Arc::clone(image);
                 self.leaders.route_changes().notify();
+
                 for (topic, name) in &delta.deleted_topics {
                     self.deleted_topics.record_topic(*topic, name);
                 }
@@ -133,6 +138,7 @@ impl Shard {
                 effects
                     .removed_nodes
                     .extend(delta.removed_nodes.iter().copied());
+
                 for change in &delta.changes {
                     if self.boot.is_complete() {
                         self.apply_change(change, &mut starting, effects)
@@ -141,6 +147,7 @@ impl Shard {
                     }
                     self.coordinators.note_metadata_change(change);
                 }
+
                 if self.image.members_epoch() != members_epoch && self.env.core() == METADATA_CORE {
                     let group = GroupId::METADATA;
                     let target = metadata_target(&self.image);
@@ -159,6 +166,7 @@ impl Shard {
             }
             MetadataEvent::ReplayComplete => {}
         }
+
         if starting.is_empty() {
             effects.applied_updates.push((from, update.version));
         } else {
@@ -166,6 +174,7 @@ impl Shard {
             self.boot
                 .wait_for_groups(update.version, starting, deadline);
         }
+
         if matches!(update.event, MetadataEvent::ReplayComplete) {
             for removal in self.boot.complete(&self.image) {
                 // The partition may be assigned to this node again, as a new replica.
@@ -173,6 +182,7 @@ impl Shard {
                 effects.jobs.push(Job::RemoveReplica(removal));
             }
         }
+
         self.boot.notify_if_ready();
     }
 
@@ -219,10 +229,12 @@ impl Shard {
                 );
             }
         }
+
         let topics: Vec<TopicId> = self.image.topics().map(|topic| topic.id).collect();
         for topic in topics {
             self.start_topic(topic, starting, effects);
         }
+
         // Wait until the forked logs are set aside. The next start could not detect that they have
         // lost their state.
         starting.extend(self.boot.stray_forks());
@@ -241,10 +253,12 @@ impl Shard {
                 let topics: Vec<TopicId> = self.image.topics().map(|topic| topic.id).collect();
                 let local_groups = self.replicas.keys().copied().collect();
                 self.stop_moved_replicas(local_groups, effects);
+
                 for topic in topics {
                     self.start_topic(topic, starting, effects);
                     self.apply_mirror_target(topic, effects);
                 }
+
                 let moves = self.image.moves();
                 let moves: Vec<_> = moves
                     .map(|(topic, partition, _)| (topic.id, partition.index))
@@ -252,6 +266,7 @@ impl Shard {
                 for (topic, partition) in moves {
                     self.apply_reassignment(topic, partition, effects);
                 }
+
                 self.apply_all_settings();
             }
             MetadataChange::TopicCreated { topic } | MetadataChange::PartitionsAdded { topic } => {
@@ -328,15 +343,18 @@ impl Shard {
         {
             return;
         }
+
         let name = self.image.topic(topic).map(|topic| topic.name.as_str());
         let hosts_coordinator =
             name.is_some_and(|name| CoordinatorKind::from_topic(name).is_some());
         if hosts_coordinator && !self.boot.is_complete() {
             self.coordinators.rescues.expect_file(group);
         }
+
         let restored = self.boot.take_stashed(group);
         let directory = self.boot.directory_state(placement.local_member.id, topic);
         let is_lost = directory.may_have_lost_votes();
+
         if let Some(restored) = restored
             .as_ref()
             .filter(|restored| placement.is_foreign_log(restored))
@@ -351,6 +369,7 @@ impl Shard {
             starting.insert(group);
             return self.defer_until_dir_is_free(group, placement.key, effects);
         }
+
         let replica_count = placement.replica_count(restored.as_ref());
         let case = self.boot.start_case(
             placement.local_member.id,
@@ -359,6 +378,7 @@ impl Shard {
             replica_count,
         );
         tracing::debug!(group = group.0, ?case, "starting a replica");
+
         if is_lost && placement.is_survivor() {
             self.env.log.set_replica(group, placement.local_member.id);
         }
@@ -371,15 +391,18 @@ impl Shard {
                 batches::start_repair(cx, placement, restored, may_repair)
             });
         }
+
         if !self.start_replica(placement, restored.as_ref(), case.state_loss(), effects) {
             return;
         }
+
         // The operator chose the log that was inspected, and not what a later loss has left of it.
         let was_chosen = !is_lost
             && restored.is_none_or(|restored| restored.replica != placement.local_member.id);
         if case != StartCase::LostState || was_chosen {
             self.force_reconfigure(placement, effects);
         }
+
         // Startup waits only for partitions that need no other node to elect a leader. A later
         // change waits for all its partitions, up to a deadline.
         if replica_count == 1 && case != StartCase::LostState || self.boot.is_complete() {
@@ -436,6 +459,7 @@ impl Shard {
             &self.deleted_topics,
             &self.env,
         );
+
         if let Err(reason) = replica.check_health()
             && replica.assignment.is_sole_replica()
         {
@@ -443,10 +467,12 @@ impl Shard {
             // entries.
             let partition = partition_label(&self.image, placement.key);
             tracing::error!(partition, "partition is read only: {reason}");
+
             let wall = self.env.log.timestamp_now();
             let term = read_only_term(self.env.rt.wall(), restored, state_loss);
             let leadership = replica.lead_read_only(restored, node, term, wall);
             self.insert_replica(replica, effects);
+
             self.conditions
                 .apply(group, ConditionEvent::StartedReadOnly);
             self.leaders.set(group, leadership);
@@ -483,12 +509,14 @@ impl Shard {
         effects: &mut Effects,
     ) {
         self.conditions.apply(group, ConditionEvent::Removed);
+
         // A fork may have used this group id for another partition.
         if self.boot.forked.remove(&group)
             && let Some(key) = self.view().key_in_image(group)
         {
             return self.defer_until_dir_is_free(group, key, effects);
         }
+
         self.start_partition(key, &mut BTreeSet::new(), effects);
         self.mark_group_started(group, effects);
     }
@@ -528,6 +556,7 @@ impl Shard {
         for (group, replica) in &mut self.replicas {
             let key = replica.assignment.key;
             replica.assignment.offset_floor = self.image.offset_floor(key.topic, key.partition);
+
             let settings = self.image.topic_settings(key.topic);
             if settings != replica.assignment.settings {
                 replica.assignment.settings = settings;

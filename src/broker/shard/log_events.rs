@@ -35,6 +35,7 @@ impl Shard {
                     for group in partitions.chain([GroupId::METADATA]).collect::<Vec<_>>() {
                         self.fail_replica(group, &reason, effects);
                     }
+
                     // Give up all leaderships, because other nodes may have working disks.
                     effects.consensus_inputs.push(ConsensusInput::ResignAll);
                 }
@@ -58,6 +59,7 @@ impl Shard {
                 }
             }
         }
+
         // Commit the newly durable entries in this turn, instead of the next one.
         self.flush_consensus(effects);
     }
@@ -66,6 +68,7 @@ impl Shard {
     /// are in it.
     fn report_corruption(&mut self, group: GroupId, range: &Range<Offset>) {
         self.env.log.roll_corrupt_segment(group, range);
+
         let partition = self.view().label(group);
         let start = self.env.log.group_stats(group).map(|stats| stats.start);
         if let Some(replica) = self.replicas.get_mut(&group) {
@@ -99,6 +102,7 @@ impl Shard {
                 break;
             }
         }
+
         self.waiting.blocked.append(&mut waiting);
     }
 
@@ -108,11 +112,13 @@ impl Shard {
         if self.coordinators.rescues.is_in_progress(group) {
             return;
         }
+
         // A new log could accept no records now. Meanwhile the coordinator serves from memory, and
         // the next scrub finds the corruption again.
         if self.coordinators.is_loaded(group) && self.check_capacity(group, effects).is_err() {
             return self.report_corruption(group, corrupt);
         }
+
         self.replace_corrupt_log(group, corrupt, effects);
     }
 }

@@ -63,6 +63,7 @@ impl Shard {
             if replica.early_drop_obstacle(&self.env).is_some() {
                 continue;
             }
+
             let oldest = self.env.log.oldest_segments(group, bytes).into_iter();
             droppable.extend(oldest.take(SEGMENTS_PER_REPLICA_MAX).map(|segment| {
                 DroppableSegment {
@@ -72,6 +73,7 @@ impl Shard {
                 }
             }));
         }
+
         droppable
     }
 
@@ -83,6 +85,7 @@ impl Shard {
             age: None,
             bytes: Some(0),
         };
+
         for &(group, end) in ends {
             if log.written_before(group, end).is_none() {
                 log.roll_for_local_retention(group, any_size, self.env.steady_time());

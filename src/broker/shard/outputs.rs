@@ -25,16 +25,19 @@ impl Shard {
             let Some(mut outputs) = self.raft.take_outputs(self.env.rt.now()) else {
                 break;
             };
+
             for output in outputs.drain(..) {
                 self.handle_output(output, effects);
             }
             self.raft.recycle(outputs);
         }
+
         // A follower's acknowledgement may have satisfied `min.insync.replicas` for waiting
         // batches.
         for group in std::mem::take(&mut self.waiting.awaiting_min_isr) {
             self.with_replica(group, effects, Replica::acknowledge_replicated);
         }
+
         self.meter.end_turn();
         self.raft.end_turn(effects);
     }
@@ -151,6 +154,7 @@ impl Shard {
     ) {
         let now = || self.env.rt.now();
         self.meter.record_append(group, &entries, now);
+
         match self.conditions.get(group) {
             // A corrupt replica's vote doesn't count, so it is reported as persisted without being
             // stored.
@@ -223,6 +227,7 @@ impl Shard {
                 self.env.log.set_lost_state(group, false);
                 self.conditions
                     .apply(group, condition::ConditionEvent::Repaired);
+
                 let partition = self.view().label(group);
                 tracing::info!(partition, "this replica is repaired and in sync again");
             }
@@ -259,6 +264,7 @@ impl Shard {
         }
         self.conditions
             .apply(group, condition::ConditionEvent::LossDetected(state_loss));
+
         let partition = self.view().label(group);
         tracing::warn!(
             partition,
@@ -309,6 +315,7 @@ impl Shard {
             }
             None => group == GroupId::METADATA,
         };
+
         if is_local && leadership.epoch >= announced.epoch {
             if announced.leader == Some(self.env.node) && leadership.leader.is_none() {
                 effects.resigned_groups.push(group);
@@ -320,6 +327,7 @@ impl Shard {
             self.leaders.set(group, leadership);
             effects.leader_changes.push((group, leadership));
         }
+
         match &mut self.controller {
             Some(controller) if group == GroupId::METADATA => {
                 controller.handle_role_change(leadership, role, log_end, effects);
@@ -338,11 +346,13 @@ impl Shard {
         let (Some(controller), Some(last)) = (&mut self.controller, entries.last()) else {
             return;
         };
+
         let group = GroupId::METADATA;
         let log = self.env.log.clone();
         let updates =
             controller.handle_committed(entries, &|index| log.term_at(group, index), effects);
         self.publish_updates(updates, effects);
+
         log.commit(group, last.index);
         self.advance_metadata_log_start(effects);
     }
@@ -354,6 +364,7 @@ impl Shard {
         let Some(controller) = &mut self.controller else {
             return;
         };
+
         if let Some(start) = controller.take_log_start(&self.raft.consensus, self.env.rt.now()) {
             self.env.log.advance_log_start(group, start);
             effects

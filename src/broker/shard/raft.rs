@@ -29,6 +29,7 @@ impl RaftGroups {
         if effects.consensus_inputs.is_empty() {
             return;
         }
+
         let now = now();
         for input in effects.consensus_inputs.drain(..) {
             self.consensus.step(now, input, &mut self.outputs);

@@ -39,9 +39,11 @@ impl Shard {
             let Some(replica) = replica.filter(|replica| !self.is_still_assigned(replica)) else {
                 continue;
             };
+
             let key = replica.assignment.key;
             let last_followed = replica.last_known_leadership();
             let current = self.leadership(group);
+
             // Keep directing clients to the leader that this replica followed, unless a later one
             // is known. Post either to all cores, where this replica's candidacy may have cleared
             // it.
@@ -54,6 +56,7 @@ impl Shard {
                 self.leaders.set(group, latest);
                 effects.leader_changes.push((group, latest));
             }
+
             let not_leader = self.leadership(group).not_leader_error(self.env.node);
             self.stop_replica(group, key, &not_leader, effects);
         }
@@ -74,6 +77,7 @@ impl Shard {
         if stopped.is_none() && self.boot.take_stashed(group).is_none() {
             return;
         }
+
         self.remove_replica(group, effects);
         self.conditions.apply(group, ConditionEvent::Left);
         self.repairs.forget_scrub(group);
@@ -83,6 +87,7 @@ impl Shard {
         effects
             .jobs
             .push(Job::RemoveReplica(RemoveReplicaJob { group, key }));
+
         // A metadata update may still be waiting for this group to start.
         self.mark_group_started(group, effects);
     }

@@ -28,6 +28,7 @@ impl Shard {
             events: &mut events,
             effects,
         });
+
         for event in events {
             self.handle_repair_event(event, effects);
         }
@@ -98,6 +99,7 @@ impl Shard {
                     let reason = "this node had metadata that the others do not have: its next start reads the metadata again";
                     effects.fatal_error = Some(reason.to_owned());
                 }
+
                 let (spec, target) = self.metadata_group_spec();
                 self.start_engine(spec, target, Some(&restored), state_loss, effects);
             }

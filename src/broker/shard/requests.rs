@@ -99,6 +99,7 @@ impl Shard {
                 });
             }
         };
+
         effects.reply(reply_to, reply);
     }
 
@@ -143,9 +144,11 @@ impl Shard {
             .produces
             .open(reply_to, item_count(&request.items));
         self.waiting.produces.set_wait(request_id, request.wait);
+
         if let (Some(first), Some(timed)) = (request.items.first(), request.timing) {
             self.meter.start_probe(first.group, *timed);
         }
+
         for (index, item) in (0u32..).zip(request.items) {
             let append = BatchAppend {
                 appender: Appender::Produce(RequestItemId::new(request_id, index)),
@@ -175,6 +178,7 @@ impl Shard {
             u32::try_from(outcome_count).expect("a request's batches fit its frame");
         let request_id = self.waiting.produces.open(reply_to, outcome_count);
         self.waiting.produces.set_wait(request_id, request.wait);
+
         let mut items = (0..outcome_count).map(|index| RequestItemId::new(request_id, index));
         for (group, mut part) in request.items {
             let part_items = items.by_ref().take(part.outcome_count());
@@ -182,6 +186,7 @@ impl Shard {
                 replica.admit_mirrored(&request.holder, &mut part, cx)
             });
             let ends = ends.unwrap_or_else(|| Err(self.no_replica_error(group)));
+
             // Nothing is appended for this partition, so its outcome is known now.
             if ends.is_err() || part.batches.is_empty() {
                 let outcome = ends.map(|ends| ProducedBatch {
@@ -194,6 +199,7 @@ impl Shard {
                 }
                 continue;
             }
+
             let generation = part.generation;
             for (item, (header, batch)) in part_items.zip(part.batches) {
                 let append = BatchAppend {
@@ -217,12 +223,14 @@ impl Shard {
         effects: &mut Effects,
     ) {
         effects.reply(reply_to, ShardReply::CoordinatorAccepted);
+
         let ShardCoordinatorRequest {
             group,
             result_to: respond_to,
             request,
             verified,
         } = request;
+
         let capacity = if request.is_read_only() {
             Ok(())
         } else if let CoordinatorRequest::Transaction(TxnRequest::AddPartitions(_)) = &request {
@@ -231,6 +239,7 @@ impl Shard {
         } else {
             self.check_coordinator_capacity(group, effects)
         };
+
         if let Some(producer) = transactional_producer(&request)
             && self.coordinators.is_loaded(group)
             && let Some(replica) = self.replicas.get(&group)
@@ -238,6 +247,7 @@ impl Shard {
         {
             return effects.reply(respond_to, ShardReply::CoordinatorResult(Err(refusal)));
         }
+
         let delivered = self.with_coordinator(group, effects, |hosted, cx| {
             hosted.handle_request(request, respond_to, capacity, cx);
         });
@@ -251,6 +261,7 @@ impl Shard {
     /// the durability of their partitions.
     fn write_markers(&mut self, reply_to: ReplyTo, items: Vec<MarkerItem>, effects: &mut Effects) {
         let request_id = self.waiting.produces.open(reply_to, item_count(&items));
+
         let commit_flushes = |item: &MarkerItem| {
             let replica = self.replicas.get(&item.group);
             replica.is_none_or(|replica| replica.assignment.settings.durability == Durability::Disk)
@@ -260,6 +271,7 @@ impl Shard {
         } else {
             Appender::Marker
         };
+
         for (index, item) in (0u32..).zip(items) {
             let appender = appender(RequestItemId::new(request_id, index));
             if self.lacks_coordinator(item.group) {
@@ -276,6 +288,7 @@ impl Shard {
                 );
                 continue;
             }
+
             let ended = self.with_replica(item.group, effects, |replica, cx| {
                 replica.append_marker(&item, appender, cx)
             });
@@ -294,6 +307,7 @@ impl Shard {
     /// new starts are flushed.
     fn delete_records(&mut self, reply_to: ReplyTo, items: Vec<TrimItem>, effects: &mut Effects) {
         let request_id = self.waiting.trims.open(reply_to, item_count(&items));
+
         for (index, item) in (0u32..).zip(items) {
             let item_id = RequestItemId::new(request_id, index);
             let accepted = self.with_replica(item.group, effects, |replica, cx| {
@@ -324,6 +338,7 @@ impl Shard {
             let outcomes = lookups.into_iter().map(OffsetLookup::into_result).collect();
             return effects.reply(reply_to, ShardReply::ListOffsets(outcomes));
         }
+
         effects
             .jobs
             .push(Job::ListOffsets(ListOffsetsJob { reply_to, lookups }));

@@ -30,6 +30,7 @@ impl Shard {
         // Export the state first. Only a loaded coordinator still has the content of the corrupt
         // records.
         let exported = self.export_coordinator_state(group, effects);
+
         let reason = format!(
             "offsets {} to {} are corrupt on disk",
             corrupt.start, corrupt.end
@@ -48,6 +49,7 @@ impl Shard {
         if !self.coordinators.is_loaded(group) {
             return None;
         }
+
         let high_watermark = self.replicas.get(&group)?.partition().high_watermark();
         let batches =
             self.with_coordinator(group, effects, |hosted, cx| hosted.snapshot_batches(cx))?;
@@ -70,6 +72,7 @@ impl Shard {
         let Some(replica) = self.replicas.get(&group) else {
             return;
         };
+
         let topic = self.image.topic(replica.assignment.key.topic);
         let hosts_coordinator =
             topic.is_some_and(|topic| CoordinatorKind::from_topic(&topic.name).is_some());
@@ -86,6 +89,7 @@ impl Shard {
         if !hosts_coordinator || !is_alone || !self.coordinators.rescues.begin(group) {
             return;
         }
+
         let corruption = restored_log
             .iter()
             .flat_map(|restored_log| &restored_log.corruption);
@@ -115,6 +119,7 @@ impl Shard {
         let Some(placement) = key.and_then(|key| self.placement_of(key)) else {
             return Vec::new();
         };
+
         // After a recovery the metadata still lists the former voters, whose records were given up.
         let added = placement
             .remote_members
@@ -139,6 +144,7 @@ impl Shard {
             replica.step_down(cx);
             replica.assignment.key
         })?;
+
         effects
             .consensus_inputs
             .push(ConsensusInput::Remove { group });
@@ -148,6 +154,7 @@ impl Shard {
     /// Restarts a partition under rescue with an empty log, in `term`.
     pub(crate) fn restart_empty(&mut self, group: GroupId, term: Term, effects: &mut Effects) {
         self.coordinators.rescues.expect_file(group);
+
         let Some(key) = self
             .replicas
             .get(&group)
@@ -158,6 +165,7 @@ impl Shard {
         let Some(placement) = self.placement_of(key) else {
             return;
         };
+
         let replica = open_replica(
             &placement,
             None,
@@ -175,6 +183,7 @@ impl Shard {
             );
             return;
         }
+
         let empty = empty_log(group, key, term);
         let target = self.allowed_target(&placement, placement.local_member.id);
         // After a recovery, the metadata names the former voters until the partition has its
@@ -194,12 +203,14 @@ impl Shard {
     /// them.
     pub(crate) fn finish_rescue(&mut self, group: GroupId, effects: &mut Effects) {
         self.coordinators.rescues.mark_restored(group);
+
         let Some(ReplicaAssignment {
             key, replica_id, ..
         }) = self.replicas.get(&group).map(|replica| &replica.assignment)
         else {
             return;
         };
+
         let target = self
             .placement_of(*key)
             .and_then(|placement| self.allowed_target(&placement, *replica_id));

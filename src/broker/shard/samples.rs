@@ -22,10 +22,12 @@ impl Shard {
         let node = Some(self.env.node);
         self.meter
             .retain_probes(|group| leaders.get(group).leader == node);
+
         let mut sample = self.meter.take_sample();
         for node in self.replication.yielding.slowed_nodes() {
             sample.follower_lags.entry(node).or_default().is_yielding = true;
         }
+
         (sample, self.replicas.keys().copied().collect())
     }
 
@@ -35,6 +37,7 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return 1;
         };
+
         let log = self.env.log.group_stats(group).unwrap_or_default();
         let leads = replica.partition().leading_epoch().is_some();
         let out_of_sync = self.status.out_of_sync(group);
@@ -51,6 +54,7 @@ impl Shard {
             size_bytes: log.bytes,
             traffic: std::mem::take(&mut replica.traffic),
         });
+
         if leads && !replica.assignment.is_sole_replica() {
             let now = self.env.rt.now();
             survey::add_follower_lags(
@@ -61,6 +65,7 @@ impl Shard {
                 &mut sample.follower_lags,
             );
         }
+
         1 + (log.segments / SEGMENTS_PER_STEP) as usize
     }
 

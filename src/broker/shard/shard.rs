@@ -116,6 +116,7 @@ impl Shard {
         redial_interval: Duration,
     ) -> Self {
         env.update_clock();
+
         Self {
             raft: RaftGroups::new(Consensus::new(seed, env.node)),
             maintenance: MaintenanceSchedule::new(env.rt.now(), redial_interval),
@@ -192,6 +193,7 @@ impl Shard {
             events: &mut events,
             effects,
         };
+
         let result = step(replica, &mut cx);
         replica.notify_watches(effects);
 
@@ -274,6 +276,7 @@ impl Shard {
             .replicas
             .get(&group)
             .ok_or_else(|| self.no_replica_error(group))?;
+
         Ok(ReplicaReader {
             replica,
             node: self.env.node,
@@ -288,6 +291,7 @@ impl Shard {
         let bytes = append.batch.len() as u64;
         self.replication.yielding.record_produce(group, bytes);
         self.env.log.record_producer();
+
         let appended = self.with_replica(group, effects, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
             self.handle_replica_event(
@@ -313,6 +317,7 @@ impl Shard {
         let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
         let offset_floor = replica.map(|replica| replica.assignment.offset_floor);
         self.coordinators.get_mut(group)?;
+
         let now = self.env.rt.now();
         let lease_end = self.leader_lease_end(group);
         let hosted = self.coordinators.get_mut(group)?;
@@ -333,9 +338,11 @@ impl Shard {
             appends: Vec::new(),
             effects,
         };
+
         let result = step(hosted, &mut cx);
         let appends = std::mem::take(&mut cx.appends);
         hosted.release_deferred(&mut cx);
+
         for append in appends {
             self.append(group, append, effects);
         }
@@ -355,9 +362,11 @@ impl Shard {
         let Some(kind) = kind.filter(|_| replica.accepts_appends()) else {
             return;
         };
+
         self.coordinators.unhost(group, effects);
         // A coordinator replies from memory, so its leader lease must not lapse by quiescing.
         self.raft.consensus.keep_awake(group);
+
         let machine = kind.new_coordinator(self.env.rt.random());
         let partition = partition_label(&self.image, replica.assignment.key);
         let deleted_topics = self
@@ -369,6 +378,7 @@ impl Shard {
             .coordinators
             .host(group, partition, machine, deleted_topics);
         replica.set_coordinator(Some(instance));
+
         let partition = replica.partition();
         let from = partition.local_start();
         let until = partition.next_offset();
@@ -377,6 +387,7 @@ impl Shard {
             self.with_coordinator(group, effects, |hosted, cx| hosted.finish_loading(cx));
             return;
         }
+
         effects.jobs.push(Job::LoadCoordinator(LoadCoordinatorJob {
             group,
             instance,
@@ -398,6 +409,7 @@ impl Shard {
         let Some(hosted) = self.coordinators.get_instance_mut(group, instance) else {
             return;
         };
+
         let is_loading = hosted.is_loading();
         match outcome {
             Ok(_) => {
@@ -489,6 +501,7 @@ impl Shard {
         if self.reuses_leased_name(request.without_envelope()) {
             return self.waiting.postpone_creation(reply_to, request, effects);
         }
+
         let rt = &self.env.rt;
         match &mut self.controller {
             Some(controller) => {
@@ -526,6 +539,7 @@ impl Shard {
         let configuration = self.raft.consensus.configuration(GroupId::METADATA);
         let voters =
             configuration.map_or(self.image.voters(), |configuration| &configuration.voters);
+
         match &self.controller {
             Some(controller) => controller.describe_quorum(last.map(|last| last.index), voters),
             None => Err(self.not_controller_error()),
@@ -593,6 +607,7 @@ impl Shard {
             self.conditions
                 .apply(group, condition::ConditionEvent::Failed);
         }
+
         match &mut self.controller {
             Some(controller) if group == GroupId::METADATA => {
                 controller.fail(reason, has_peers, effects)
@@ -606,6 +621,7 @@ impl Shard {
                     group,
                     is_corrupt: true,
                 });
+
                 self.with_replica(group, effects, |replica, cx| {
                     replica.fail(reason.to_owned(), cx)
                 });

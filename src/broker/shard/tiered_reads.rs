@@ -55,6 +55,7 @@ impl Shard {
             bytes_max: item.bytes_max,
             min_one_batch: options.min_one_batch,
         };
+
         let now = self.env.rt.now();
         match self
             .tier_cache()
@@ -90,6 +91,7 @@ impl Shard {
                 return Ok(read);
             }
         }
+
         Ok(PartitionRead::Done(Ok(fetched)))
     }
 }

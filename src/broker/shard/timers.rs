@@ -34,6 +34,7 @@ impl Shard {
     pub(crate) fn tick(&mut self, effects: &mut Effects) {
         self.acknowledge_overdue_updates(effects);
         effects.consensus_inputs.push(ConsensusInput::Tick);
+
         let now = self.env.rt.now();
         let is_stalled = self.env.log.is_waiting_for_space();
         // A single node can't hand its leaderships to another one.
@@ -43,6 +44,7 @@ impl Shard {
                 .consensus_inputs
                 .push(ConsensusInput::DiskStuck(is_stuck));
         }
+
         self.deleted_topics.tick(now);
         if let Some(controller) = &mut self.controller {
             controller.expire_index_waiters(now, effects);
@@ -51,6 +53,7 @@ impl Shard {
                 self.handle_admin_request(reply_to, request, effects);
             }
         }
+
         for group in self.coordinators.due_for_tick(now, is_stalled) {
             let capacity = self.check_coordinator_capacity(group, effects);
             self.with_coordinator(group, effects, |hosted, cx| hosted.tick(capacity, cx));
@@ -59,6 +62,7 @@ impl Shard {
                 break;
             }
         }
+
         self.flush_consensus(effects);
     }
 
@@ -75,6 +79,7 @@ impl Shard {
 
         self.expire_produce_requests(effects);
         self.release_blocked(effects);
+
         self.raft
             .consensus
             .set_low_on_space(self.env.log.is_short_of_space());
@@ -87,10 +92,12 @@ impl Shard {
         }
         let next_producer = ProducerId(self.image.next_producer());
         let next_producer = self.boot.is_complete().then_some(next_producer);
+
         self.check_host_clock();
         if self.view().has_peers() {
             self.env.log.persist_commit_indexes();
         }
+
         let permit = self.single_node_permit();
         self.warn_if_no_permit();
         let settings = self.image.broker_settings();
@@ -101,6 +108,7 @@ impl Shard {
             settings,
             next_producer,
         );
+
         for group in self.maintenance.take_due(self.replicas.keys().copied()) {
             self.with_replica(group, effects, |replica, cx| {
                 match (replica.run_maintenance(&round, cx), permit) {
@@ -112,6 +120,7 @@ impl Shard {
                 }
             });
         }
+
         if let Some(controller) = &mut self.controller {
             let now = self.env.rt.now();
             let node = self.env.node;
@@ -127,6 +136,7 @@ impl Shard {
             controller.snapshot_if_due(effects);
             self.advance_metadata_log_start(effects);
         }
+
         pending_deletions
     }
 
@@ -140,6 +150,7 @@ impl Shard {
         if timed_out.is_empty() && oldest.is_none_or(|since| now.since(since) < COMMIT_WAIT_MAX) {
             return;
         }
+
         let waiting = self
             .replicas
             .iter()
@@ -174,6 +185,7 @@ impl Shard {
         if self.maintenance.time_since_permit(self.env.rt.now()) < NO_PERMIT_WARNING_DELAY {
             return self.findings.clear(NO_PERMIT, FindingSubject::Node);
         }
+
         let cause = if self.boot.is_complete() && !self.has_current_settings() {
             "the cluster has not recorded which retention settings apply. Give all nodes the same retention settings \
                      in their configuration files"
@@ -186,6 +198,7 @@ impl Shard {
              disk may fill: {cause}",
             NO_PERMIT_WARNING_DELAY.as_secs() / 60
         );
+
         let is_new = self
             .findings
             .message(NO_PERMIT, FindingSubject::Node)
@@ -219,6 +232,7 @@ impl Shard {
         let Some(permit) = permit else {
             return;
         };
+
         for (group, deletion) in due {
             self.with_replica(group, effects, |replica, cx| {
                 replica.execute_deletion(deletion, permit, cx)
@@ -231,6 +245,7 @@ impl Shard {
     pub(crate) fn observe_cluster(&mut self, effects: &mut Effects) {
         let view = self.view();
         let now = view.now();
+
         let mut observed = ObservedState::default();
         for (node, lost_at) in view.status.unreachable_nodes() {
             observed.unreachable.insert(node);
@@ -238,6 +253,7 @@ impl Shard {
                 observed.lost.insert(node);
             }
         }
+
         if let Some(configuration) = view.consensus.configuration(GroupId::METADATA) {
             // A node that the last change has demoted may be needed until all members have received
             // that change.
@@ -257,6 +273,7 @@ impl Shard {
             let groups = partitions.map(|partition| partition.group);
             observed.leaderless = groups.filter(|group| !has_leader(*group)).collect_tree();
         }
+
         if view.has_controller {
             for (group, replicas) in view.status.all_out_of_sync() {
                 let replicas = replicas.iter().map(|replica| (group, replica.node));
@@ -264,6 +281,7 @@ impl Shard {
             }
         }
         observed.expects_disk_reports = view.image.feature_level() >= LEVEL_OF_SAFETY_RULES;
+
         if let Some(controller) = &mut self.controller {
             controller.observe_and_plan(now, observed, effects);
         }

@@ -102,6 +102,7 @@ impl ClusterStatus {
         if previous.len() == announced.len() && previous.iter().zip(announced).all(is_same) {
             return false;
         }
+
         // A replica that was already out of sync keeps the earlier of the two times.
         let replicas = announced.iter().map(|new| {
             let old = previous.iter().find(|old| old.node == new.node);
@@ -111,6 +112,7 @@ impl ClusterStatus {
             }
         });
         let replicas: Vec<OutOfSyncReplica> = replicas.collect();
+
         if replicas.is_empty() {
             self.out_of_sync.remove(&group);
         } else {
@@ -201,6 +203,7 @@ impl ClusterStatus {
                 });
             }
         }
+
         missing.retain(|replica| replica_nodes.contains(&replica.node));
         missing
     }
@@ -248,6 +251,7 @@ impl ClusterStatus {
         let mut health = ClusterHealth::default();
         let mut leader_counts = BTreeMap::new();
         let mut replica_counts = BTreeMap::new();
+
         let mut topics: Vec<&TopicImage> = image.topics().collect();
         // The list of partitions is limited, so put the users' topics first.
         topics.cold_sort_by_key(|topic| (is_internal(&topic.name), &topic.name));
@@ -262,15 +266,18 @@ impl ClusterStatus {
                 for node in &replica_nodes {
                     *replica_counts.entry(*node).or_insert(0) += 1;
                 }
+
                 let leader = self.effective_leader(leadership(partition.group), &replica_nodes);
                 match leader {
                     Some(node) => *leader_counts.entry(node).or_insert(0) += 1,
                     None => health.leaderless += 1,
                 }
+
                 let out_of_sync = self.missing_replicas(partition.group, &replica_nodes);
                 let is_under_replicated =
                     !out_of_sync.is_empty() || self.has_too_few_voters(topic, partition);
                 health.under_replicated += u32::from(is_under_replicated && leader.is_some());
+
                 let is_unhealthy = leader.is_none() || is_under_replicated;
                 if is_unhealthy && health.unhealthy_partitions.len() < LISTED_PARTITIONS_MAX {
                     health.unhealthy_partitions.push(UnhealthyPartition {
@@ -283,6 +290,7 @@ impl ClusterStatus {
                 }
             }
         }
+
         // Report the controller quorum too, because metadata changes depend on its replicas.
         let replica_nodes: Vec<NodeId> = image.voters().iter().map(|voter| voter.node).collect();
         let mut out_of_sync = self.out_of_sync(GroupId::METADATA).to_vec();
@@ -300,6 +308,7 @@ impl ClusterStatus {
                 out_of_sync,
             });
         }
+
         let nodes = image.nodes().map(|node| {
             let status = self.nodes.get(&node.id);
             NodeHealth {
@@ -311,6 +320,7 @@ impl ClusterStatus {
             }
         });
         health.nodes = nodes.collect();
+
         health
     }
 }

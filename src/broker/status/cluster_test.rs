@@ -17,6 +17,7 @@ fn cluster() -> MetadataImage {
             let _ = image.apply(&record);
         }
     };
+
     apply(plan_bootstrap(&image, ClusterId([5; 16]), &[]), &mut image);
     for id in 1..=3 {
         let node = NodeRegistration {
@@ -28,6 +29,7 @@ fn cluster() -> MetadataImage {
         };
         apply(plan_register_node(&image, &node).unwrap(), &mut image);
     }
+
     let spec = TopicSpec {
         name: "orders".into(),
         partitions: 3,
@@ -63,6 +65,7 @@ fn a_healthy_cluster_lacks_nothing() {
         (health.under_replicated, health.unhealthy_partitions.len()),
         (0, 0)
     );
+
     let counts = health
         .nodes
         .iter()
@@ -79,9 +82,11 @@ fn an_unreachable_node_is_out_of_sync_and_leads_nothing() {
         is_reachable,
         since,
     };
+
     status.set_reachability(NodeId(3), reachability(false, OUTAGE_START));
     // A repeated report keeps the time of the first.
     status.set_reachability(NodeId(3), reachability(false, TimestampMs(9_000)));
+
     let health = status.cluster_health(&cluster(), |group| led_by(1 + (group.0 % 3) as i32));
     assert_eq!((health.leaderless, health.under_replicated), (1, 2));
     let offline = health
@@ -96,6 +101,7 @@ fn an_unreachable_node_is_out_of_sync_and_leads_nothing() {
             .all(|partition| partition.out_of_sync == [out_of_sync_replica(3)])
     );
     assert_eq!(health.nodes[2].since, Some(OUTAGE_START));
+
     status.set_reachability(NodeId(3), reachability(true, TimestampMs(9_500)));
     let health = status.cluster_health(&cluster(), |_| led_by(3));
     assert_eq!((health.leaderless, health.under_replicated), (0, 0));
@@ -107,15 +113,19 @@ fn a_replica_is_out_of_sync_until_its_leader_reports_otherwise() {
     let image = cluster();
     let topic = image.topic_named("orders").unwrap();
     let group = topic.partitions()[0].group;
+
     assert!(status.set_out_of_sync(group, &[out_of_sync_replica(2)]));
     assert!(
         !status.set_out_of_sync(group, &[out_of_sync_replica(2)]),
         "nothing changed"
     );
+
     let health = status.cluster_health(&image, |_| led_by(1));
     assert_eq!((health.under_replicated, health.leaderless), (1, 0));
     assert_eq!(health.unhealthy_partitions[0].partition, PartitionIndex(0));
+
     assert!(status.set_out_of_sync(group, &[]) && status.out_of_sync.is_empty());
+
     // A node that no longer has a replica is ignored.
     status.set_out_of_sync(group, &[out_of_sync_replica(9)]);
     assert_eq!(
@@ -135,11 +145,13 @@ fn nobody_leads_without_a_majority() {
         is_reachable: false,
         since: OUTAGE_START,
     };
+
     status.set_reachability(NodeId(3), lost);
     assert_eq!(
         status.cluster_health(&cluster(), |_| led_by(1)).leaderless,
         0
     );
+
     status.set_reachability(NodeId(2), lost);
     let health = status.cluster_health(&cluster(), |_| led_by(1));
     assert_eq!((health.leaderless, health.nodes[0].leader_count), (3, 0));
@@ -156,6 +168,7 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     let topic = topic.id;
     let group = partition.group;
     let replicas = partition.replicas;
+
     let alone = MetadataRecord::MoveCompleted {
         topic,
         partition: partition.index,
@@ -175,6 +188,7 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
     for record in [alone, grows] {
         let _ = image.apply(&record);
     }
+
     let [survivor, second, third] = [0, 1, 2].map(|index: usize| replicas[index].node.0);
     let mut under_replicated = |without_vote: &[OutOfSyncReplica]| {
         status.set_out_of_sync(group, without_vote);
@@ -182,6 +196,7 @@ fn a_partition_is_under_replicated_until_its_lost_replicas_vote_again() {
         assert_eq!(health.leaderless, 0);
         health.under_replicated
     };
+
     assert_eq!(
         under_replicated(&[out_of_sync_replica(second), out_of_sync_replica(third)]),
         1

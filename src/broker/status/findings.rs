@@ -150,6 +150,7 @@ impl Finding {
                 FindingScope::Cluster | FindingScope::Node => text,
             }
         };
+
         ReportedFinding {
             node,
             kind: kind.name.to_owned(),
@@ -210,6 +211,7 @@ impl Findings {
         if subjects.is_empty() {
             return Vec::new();
         }
+
         let partitions = image.topics().flat_map(|topic| {
             let partitions = topic.partitions().iter();
             partitions.map(|partition| (partition.group, topic.name.as_str(), partition.index))
@@ -229,6 +231,7 @@ impl Findings {
                 (FindingSubject::Node, FindingScope::Node),
             ])
             .collect_tree();
+
         let reported = self.0.iter().filter_map(|((subject, kind), finding)| {
             Some(finding.to_reported(*kind, node, scopes.get(subject)?.clone()))
         });
@@ -247,11 +250,13 @@ impl FindingSummary {
                 self.message = "some topics match a mirror's pattern and are not mirrored".into();
             }
         }
+
         let is_visible = |(topic, _): &(String, PartitionIndex)| {
             topic == METADATA_TOPIC_NAME || may_describe(topic)
         };
         let is_first_visible = self.partitions.first().is_none_or(is_visible);
         self.partitions.retain(is_visible);
+
         if !is_first_visible {
             let also = if self.partitions.is_empty() {
                 ""
@@ -288,6 +293,7 @@ impl FindingSummary {
                 && word.starts_with(char::is_numeric)
                 && word.ends_with(char::is_numeric);
         }
+
         wording
     }
 }
@@ -301,6 +307,7 @@ impl From<ReportedFinding> for FindingSummary {
                 (Some(reported.node), Some((topic, partition)))
             }
         };
+
         Self {
             node,
             kind: reported.kind,
@@ -342,10 +349,12 @@ pub(crate) fn merge_summaries_by(
         let first = summary.partitions.first();
         first.map(|(topic, partition)| partition_sort_key(topic, *partition))
     }
+
     let mut summaries: Vec<FindingSummary> = summaries.into_iter().collect();
     // A line keeps the message of its first summary, which must be that of its first partition.
     summaries
         .cold_sort_by(|left, right| first_partition_key(left).cmp(&first_partition_key(right)));
+
     let mut lines: BTreeMap<_, FindingSummary> = BTreeMap::new();
     for summary in summaries {
         let is_general = summary.partitions.is_empty();
@@ -362,6 +371,7 @@ pub(crate) fn merge_summaries_by(
             lines.insert(key, summary);
         }
     }
+
     let mut lines: Vec<FindingSummary> = lines.into_values().collect();
     for line in &mut lines {
         let partitions = &mut line.partitions;
@@ -370,6 +380,7 @@ pub(crate) fn merge_summaries_by(
         });
         partitions.truncate(LISTED_PARTITIONS_MAX);
     }
+
     lines.cold_sort_by_key(|line| {
         (
             line.severity,
@@ -403,6 +414,7 @@ mod tests {
         let internal =
             (0..150).map(|index| summary(FULL, 2, partition("__consumer_offsets", index)));
         let users = [7, 3].map(|index| summary(FULL, 2, partition("orders", index)));
+
         let lines = merge_summaries([merge_summaries(internal), merge_summaries(users)].concat());
         let [line] = &lines[..] else {
             panic!("{lines:?}")
@@ -417,6 +429,7 @@ mod tests {
     fn a_hidden_topic_leaves_neither_its_name_nor_its_details() {
         let image = MetadataImage::default();
         let lines = merge_summaries(["a", "b"].map(|topic| summary(FULL, 2, partition(topic, 0))));
+
         for (visible, message, command) in [
             ("a", "why", Some("end a 0 at 2")),
             ("b", "full, also in a topic that you may not describe", None),
@@ -430,6 +443,7 @@ mod tests {
             );
             assert!(line.partitions.iter().all(|(topic, _)| topic == visible));
         }
+
         for may_describe in [false, true] {
             let mut line = summary(FindingKind::MIRROR_INCOMPLETE, 2, FindingScope::Cluster);
             line.hide_topics(&image, &|_| may_describe);
@@ -446,6 +460,7 @@ mod tests {
             summary(FULL, 2, FindingScope::Node),
             summary(FULL, 3, FindingScope::Node),
         ]);
+
         let nodes: Vec<_> = lines.iter().map(|line| line.node).collect();
         assert_eq!(nodes, [Some(NodeId(2)), Some(NodeId(3)), None]);
     }

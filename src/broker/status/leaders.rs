@@ -82,6 +82,7 @@ impl LeaderCache {
         } else if leadership != cached {
             self.client_waits.remove(&group);
         }
+
         if self.by_group.insert(group, leadership) != Some(leadership) {
             self.route_changes.notify();
         }
@@ -117,6 +118,7 @@ impl LeaderCache {
                 .iter()
                 .map(|entry| (entry.group, entry.leadership)),
         );
+
         let mut accepted = Vec::new();
         for LeaderAnnouncement { group, leadership } in announcements {
             if leadership.leader.is_some() && leadership.epoch >= self.get(*group).epoch {
@@ -137,6 +139,7 @@ impl LeaderCache {
         updates: Vec<(GroupId, Leadership)>,
     ) {
         self.forget_lost_epochs(image, updates.iter().copied());
+
         for (group, leadership) in updates {
             let cached = self.get(group);
             let names_leader = leadership.epoch == cached.epoch && leadership.leader.is_some();
@@ -165,6 +168,7 @@ impl LeaderCache {
         if lowered.is_empty() {
             return;
         }
+
         for partition in image.topics().flat_map(|topic| topic.partitions()) {
             if let ([only], None) = (&partition.replicas[..], &partition.moving)
                 && lowered.get(&partition.group) == Some(&only.node)
@@ -222,6 +226,7 @@ mod tests {
         };
         let image = MetadataImage::default();
         let mut cache = LeaderCache::default();
+
         for (update, expected) in [
             (leadership(None, 300), Leadership::UNKNOWN),
             (leadership(Some(1), 198), leadership(Some(1), 198)),

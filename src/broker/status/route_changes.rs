@@ -35,6 +35,7 @@ impl RouteChanges {
         if self.count() != seen {
             return;
         }
+
         let notify = Notify::new();
         let waiter_id = self.0.with(|state| {
             state.last_waiter_id += 1;
@@ -42,6 +43,7 @@ impl RouteChanges {
             state.last_waiter_id
         });
         let _waiter = WaiterGuard(self, waiter_id);
+
         notify.notified().await;
     }
 
@@ -80,6 +82,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(pin!(changes.changed_since(0)).poll(&mut cx).is_pending());
         assert!(changes.0.with(|state| state.waiters.is_empty()));
+
         let mut waits = pin!(changes.changed_since(0));
         assert!(waits.as_mut().poll(&mut cx).is_pending());
         changes.notify();

@@ -85,6 +85,7 @@ impl TierStatus {
         self.is_read_only |= other.is_read_only;
         self.ownership = self.ownership.or(other.ownership);
         self.unknown_prefixes.extend(other.unknown_prefixes);
+
         other
             .findings
             .retain(|new| self.findings.iter().all(|known| known.kind != new.kind));

@@ -117,9 +117,11 @@ impl OwnerStatus {
         let OwnerCheck::Passed(location) = check else {
             return;
         };
+
         let earlier = self.undisputed.take();
         let span = earlier.map_or(Duration::ZERO, |(_, span)| span + options.owner_interval());
         self.undisputed = Some((location, span));
+
         if span >= options.owner_probation() {
             self.ownership = Ownership::Owner;
         }
@@ -128,6 +130,7 @@ impl OwnerStatus {
     /// Records a check that may end the ownership or a dispute, but never shortens the probation.
     pub(crate) fn record_check(&mut self, check: &OwnerCheck) {
         self.set_error(OwnerTask::CheckTokens, None);
+
         let undisputed = self.undisputed.as_ref().map(|(location, _)| location);
         self.ownership = match check {
             OwnerCheck::Passed(location) if undisputed == Some(location) => return,
@@ -179,14 +182,17 @@ mod tests {
                 assert_eq!(status.ownership(), Ownership::Probation);
                 status.record_periodic_check(check("a", &[1, 2]), &TierOptions::default());
             }
+
             status.record_check(&check("a", &[2]));
             assert_eq!(
                 (status.ownership(), status.last_error()),
                 (Ownership::Owner, None)
             );
+
             status.record_check(&interruption);
             assert_eq!(status.ownership(), ownership);
         }
+
         assert_eq!(status.last_error(), Some("away"));
     }
 }

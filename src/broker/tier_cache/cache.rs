@@ -116,6 +116,7 @@ impl TierCache {
     ) -> Result<CacheRead> {
         let mut purpose = self.leave_previous_range(source, offsets.start, now);
         let mut offset = offsets.start;
+
         // This repeats only for a range that has no further batch.
         while offset < offsets.end {
             let Some(entry) = self.unexpired_entry(source, offset, now) else {
@@ -123,6 +124,7 @@ impl TierCache {
                 return Ok(CacheRead::Downloading);
             };
             entry.record_request(offset, now);
+
             let read = match &mut entry.state {
                 EntryState::Failed { error, .. } => return Err(error.clone()),
                 EntryState::Ready(ready) if !ready.range.has_batch_from(offset) => {
@@ -144,11 +146,13 @@ impl TierCache {
                 }
                 _ => CacheRead::Downloading,
             };
+
             if entry.purpose == DownloadPurpose::Sequential {
                 self.read_ahead(source, offset..offsets.end);
             }
             return Ok(read);
         }
+
         Ok(CacheRead::ContinuesLocally)
     }
 
@@ -178,6 +182,7 @@ impl TierCache {
         let source = download.source;
         self.entry_of(download)?;
         let mut entry = self.entries.remove(&(source, download.offset))?;
+
         let spare_bytes = self.spare_bytes_per_reader(now);
         let bytes_max = match entry.purpose {
             DownloadPurpose::Seek => 0,
@@ -185,6 +190,7 @@ impl TierCache {
         };
         let bounds = self.uncovered_around(download, row_offsets);
         let (offsets, blocks) = select_blocks(blocks, download.offset, bounds, bytes_max);
+
         // Other readers that are still looking for these offsets share this download.
         while let Some((&key, other)) = self
             .entries
@@ -196,9 +202,11 @@ impl TierCache {
             }
             self.entries.remove(&key);
         }
+
         // A batch that is larger than the cache takes all of it.
         let bytes: u64 = blocks.iter().map(|block| u64::from(block.bytes)).sum();
         let bytes = bytes.clamp(self.memory.total() / RANGES_MAX, self.memory.total());
+
         let (start, turn) = oneshot();
         let mut reader_offset = download.offset;
         if let DownloadPurpose::ReadAhead {
@@ -221,13 +229,16 @@ impl TierCache {
             };
             self.queue.push_back(download);
         }
+
         let is_sequential = entry.purpose != DownloadPurpose::Seek;
         entry.end = offsets.end;
         self.entries.insert((source, offsets.start), entry);
+
         self.start_queued(now);
         if is_sequential {
             self.read_ahead(source, reader_offset..download.local_start);
         }
+
         Some(DownloadPlan {
             offsets,
             blocks: blocks.to_vec(),
@@ -248,9 +259,11 @@ impl TierCache {
         let Some(entry) = self.entry_of(download) else {
             return false;
         };
+
         entry.end = entry.end.min(end);
         entry.complete(outcome, now);
         let has_reader = entry.has_reader();
+
         self.start_queued(now);
         has_reader
     }
@@ -270,10 +283,12 @@ impl TierCache {
             // A running download uses its memory until it ends.
             matches!(entry.state, EntryState::Downloading) || is_readable && !entry.is_expired(now)
         });
+
         let mut queue = std::mem::take(&mut self.queue);
         queue.retain(|download| self.entry_of(*download).is_some());
         self.queue = queue;
         self.start_queued(now);
+
         self.queue
             .iter()
             .map(|download| download.source.group)
@@ -327,6 +342,7 @@ impl TierCache {
             }
             return DownloadPurpose::Sequential;
         }
+
         DownloadPurpose::Seek
     }
 
@@ -335,6 +351,7 @@ impl TierCache {
         if self.entries.len() >= ENTRIES_MAX {
             return;
         }
+
         let id = self.next_download_id;
         self.next_download_id += 1;
         let entry = CacheEntry {
@@ -346,6 +363,7 @@ impl TierCache {
             read_ahead_memory: None,
         };
         self.entries.insert((source, offsets.start), entry);
+
         self.unstarted.push(Download {
             source,
             offset: offsets.start,
@@ -361,6 +379,7 @@ impl TierCache {
         if !self.queue.is_empty() || self.read_ahead_memory.free() < self.range_bytes_max {
             return;
         }
+
         let reader_offset = offsets.start;
         let mut offset = reader_offset;
         for _ in 0..=READ_AHEAD_RANGES_MAX {
@@ -396,6 +415,7 @@ impl TierCache {
                 reader_count += 1;
             }
         }
+
         spare_bytes / reader_count
     }
 
@@ -405,6 +425,7 @@ impl TierCache {
         let Download { source, offset, .. } = download;
         let Range { start, end } = row_offsets;
         let end = end.min(download.local_start);
+
         let is_planned =
             |(_, entry): &(&EntryKey, &CacheEntry)| !matches!(entry.state, EntryState::Locating);
         let before = self
@@ -429,6 +450,7 @@ impl TierCache {
                 let Some(memory) = self.reserve(bytes, now) else {
                     return;
                 };
+
                 let entry = self
                     .entry_of(download)
                     .expect("only ready entries are evicted");
@@ -439,6 +461,7 @@ impl TierCache {
                     _ = start.send(());
                 }
             }
+
             self.queue.pop_front();
         }
     }
@@ -481,6 +504,7 @@ fn select_blocks(
     let Some(first) = blocks.first() else {
         return (offset..bounds.end, blocks);
     };
+
     let fits = |block: &DataBlock| block.positions().end - first.position <= bytes_max;
     let count = blocks.partition_point(fits).max(1);
     let end = blocks[count - 1].end.min(bounds.end);

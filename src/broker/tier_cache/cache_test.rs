@@ -55,6 +55,7 @@ impl Fixture {
             object_bytes_max: 8000,
             ..TierOptions::default()
         };
+
         Self {
             cache: TierCache::new(&options),
             blocks: blocks.collect(),
@@ -74,6 +75,7 @@ impl Fixture {
             bytes_max: u64::MAX,
             min_one_batch: true,
         };
+
         match self
             .cache
             .read(source, Offset(offset)..LOCAL_START, limit, self.now)
@@ -90,6 +92,7 @@ impl Fixture {
         self.now = self.now + Duration::from_secs(seconds);
         self.cache
             .tick(self.now, |source| (self.topic_start)(source.group));
+
         while let downloads @ [_, ..] = &self.cache.take_unstarted()[..] {
             for &download in downloads {
                 let plan =
@@ -98,6 +101,7 @@ impl Fixture {
                 self.planned.extend(plan.map(|plan| (download, plan)));
             }
         }
+
         let mut done = Vec::new();
         self.planned.retain_mut(|(download, plan)| {
             let turn = block_on(poll_once(&mut plan.turn));
@@ -124,12 +128,15 @@ fn a_seek_gets_one_block_and_a_reader_that_continues_gets_four_ranges_ahead() {
     assert_eq!(fixture.download_after(0), [(1, 87..88)]);
     assert_eq!(fixture.read(1, 87), Some(vec![87]));
     assert_eq!(fixture.download_after(0), []);
+
     assert_eq!(fixture.read(1, 88), None);
     let ranges = [88, 90, 92, 94, 96].map(|start| (1, start..start + 2));
     assert_eq!(fixture.download_after(0), ranges);
+
     // The object continues, but the log has the offsets from 100 on.
     assert_eq!(fixture.read(1, 94), Some(vec![94, 95]));
     assert_eq!(fixture.download_after(0), [(1, 98..100)]);
+
     fixture.download_after(60);
     assert!(fixture.cache.is_empty());
 }
@@ -144,12 +151,14 @@ fn readers_that_leave_their_ranges_unread_delay_no_other() {
                 assert_eq!(fixture.read(group, 0), None);
             }
             fixture.download_after(0);
+
             for &group in groups {
                 assert_eq!(fixture.read(group, 0), Some(vec![0]));
                 assert_eq!(fixture.read(group, 1), None);
             }
             fixture.download_after(0);
         }
+
         for offset in 0..20 {
             fixture.read(999, offset);
             fixture.download_after(0);
@@ -168,6 +177,7 @@ fn a_read_passes_offsets_without_batches() {
     assert_eq!(fixture.read(1, 20), None);
     assert_eq!(fixture.download_after(0), [(1, 4..51)]);
     assert_eq!(fixture.read(1, 20), Some(vec![50]));
+
     assert_eq!(fixture.read(1, 51), None);
     assert_eq!(fixture.download_after(0), [(1, 51..100)]);
     assert_eq!(fixture.read(1, 51), Some(vec![]));
@@ -181,12 +191,14 @@ fn batches_larger_than_the_cache_take_turns_and_an_unread_one_stays_for_30_s() {
     }
     assert_eq!(fixture.download_after(0), [(1, 0..1)]);
     assert_eq!(fixture.download_after(29), []);
+
     // The readers of the groups 1 and 2 have left.
     assert_eq!(fixture.read(4, 0), None);
     assert_eq!(fixture.read(3, 0), None);
     assert_eq!(fixture.download_after(1), [(3, 0..1)]);
     assert_eq!(fixture.read(3, 0), Some(vec![0]));
     assert_eq!(fixture.download_after(0), []);
+
     assert_eq!(fixture.read(3, 1), None);
     assert_eq!(fixture.download_after(0), [(4, 0..1)]);
 }
@@ -200,8 +212,10 @@ fn a_large_batch_does_not_wait_for_the_read_ahead_of_another_reader() {
         fixture.download_after(0);
         assert!(fixture.read(1, offset).is_some());
     }
+
     assert_eq!(fixture.read(2, 99), None);
     assert_eq!(fixture.download_after(0), [(2, 99..100)]);
+
     // Only the ranges that are furthest from their reader have made room.
     assert_eq!(fixture.read(1, 5), Some(vec![5, 6]));
     assert_eq!(fixture.read(1, 7), None);
@@ -217,6 +231,7 @@ fn a_range_that_no_fetch_can_read_gives_up_its_memory_and_its_turn() {
             assert_eq!(fixture.read(group, 0), None);
         }
         assert_eq!(fixture.download_after(0), [(1, 0..1)]);
+
         fixture.topic_start = topic_start;
         assert_eq!(fixture.download_after(0), [(3, 0..1)]);
     }
@@ -228,6 +243,7 @@ fn a_read_takes_the_batches_that_fit_and_does_not_keep_the_download_alive() {
     let mut range = DownloadedRange::new(&[], &(Offset(0)..Offset(20)));
     range.push_block(block.clone(), Offset(20));
     let batch_bytes = batch(0).len();
+
     for (offset, count) in (0..20).flat_map(|offset| (0..22).map(move |count| (offset, count))) {
         for min_one_batch in [false, true] {
             let bytes_max = count as u64 * batch_bytes as u64 + 1;
@@ -238,6 +254,7 @@ fn a_read_takes_the_batches_that_fit_and_does_not_keep_the_download_alive() {
                     min_one_batch,
                 },
             );
+
             let end = (offset + i64::from(min_one_batch).max(count)).min(20);
             assert_eq!(offsets_of(&batches), Vec::from_iter(offset..end));
             assert_eq!(next, Offset(end));
@@ -256,6 +273,7 @@ fn only_aborted_transactions_that_overlap_a_read_are_named() {
         marker_offset: Offset(marker),
     });
     let range = DownloadedRange::new(&spans, &(Offset(0)..Offset(20)));
+
     let named = range.aborted_within(&(Offset(5)..Offset(8)));
     assert_eq!(
         Vec::from_iter(named.iter().map(|aborted| aborted.first_offset.0)),

@@ -52,6 +52,7 @@ impl DownloadedRange {
         {
             BatchRun::split_from(&mut block, |bytes, _, _| bytes == 0);
         }
+
         while let Some(mut run) = BatchRun::split_from(&mut block, |bytes, offsets, batch_bytes| {
             (bytes == 0 || bytes + batch_bytes <= RUN_BYTES) && offsets.start < end
         }) {
@@ -71,17 +72,20 @@ impl DownloadedRange {
         let mut bytes_left = limit.bytes_max;
         let mut batches = Vec::new();
         let mut next = offset;
+
         for run in &self.runs[first..] {
             let mut rest = run.batches.clone();
             if run.offsets.start < offset {
                 BatchRun::split_from(&mut rest, |_, offsets, _| offsets.end <= offset);
             }
+
             if let Some(left) = bytes_left.checked_sub(rest.len() as u64) {
                 bytes_left = left;
                 batches.push(rest);
                 next = run.offsets.end;
                 continue;
             }
+
             let needs_batch = limit.min_one_batch && batches.is_empty();
             let fitting = BatchRun::split_from(&mut rest, |bytes, _, batch_bytes| {
                 (bytes + batch_bytes) as u64 <= bytes_left || needs_batch && bytes == 0
@@ -92,6 +96,7 @@ impl DownloadedRange {
             }
             break;
         }
+
         (batches, next)
     }
 
@@ -104,6 +109,7 @@ impl DownloadedRange {
             first_offset: span.first_offset,
             marker_offset: span.marker_offset,
         }));
+
         aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
         aborted
     }
@@ -123,9 +129,11 @@ impl BatchRun {
             if !takes(bytes, offsets.clone(), batch.len()) {
                 break;
             }
+
             bytes += batch.len();
             taken.get_or_insert(offsets).end = header.next_offset();
         }
+
         taken.map(|offsets| Self {
             offsets,
             batches: buffer.split_to(bytes),

@@ -112,6 +112,7 @@ impl CacheEntry {
             }
             _ => {}
         }
+
         if is_sequential {
             self.purpose = DownloadPurpose::Sequential;
             self.read_ahead_memory = None;
@@ -159,6 +160,7 @@ impl ReadyRange {
     ) {
         let (turn_start, _) = *self.first_read.get_or_insert((now, offsets.start));
         self.is_read_to_end = !self.range.has_batch_from(offsets.end);
+
         let grace = if self.is_read_to_end || purpose == DownloadPurpose::Seek {
             REREAD_GRACE
         } else {

@@ -55,12 +55,14 @@ impl<K: Ord + Copy> FairSemaphore<K> {
             quota.user_count += 1;
             quota.permits.clone()
         });
+
         // Create the guard before waiting, so that a cancelled wait also decrements the user count.
         let mut permit = FairPermit {
             semaphore: self,
             owner,
             credits: None,
         };
+
         // The owner's quota comes first, which keeps its backlog out of the shared queue.
         permit.credits = Some([quota.take(1).await, self.permits.take(1).await]);
         permit
@@ -104,13 +106,16 @@ mod tests {
         let mut backlog: Vec<_> = (0..100).map(|_| Box::pin(semaphore.acquire('a'))).collect();
         let mut permits: Vec<_> = backlog.iter_mut().filter_map(poll).collect();
         assert_eq!(permits.len(), 2);
+
         let mut others = ['b', 'c', 'd'].map(|owner| Box::pin(semaphore.acquire(owner)));
         permits.extend(others.iter_mut().filter_map(poll));
         assert_eq!(permits.len(), 4);
+
         // The next free permit goes to the third of the others, although the backlog came first.
         drop(permits.remove(0));
         assert!(poll(&mut backlog[2]).is_none());
         assert!(poll(&mut others[2]).is_some());
+
         drop((backlog, others, permits));
         assert_eq!(
             (

@@ -39,10 +39,12 @@ impl<T> IdTable<T> {
         if 2 * self.count >= self.slots.len() {
             self.grow();
         }
+
         self.last_id += 1;
         while self.slots[self.slot_index(self.last_id)].is_some() {
             self.last_id += 1;
         }
+
         let index = self.slot_index(self.last_id);
         self.slots[index] = Some((self.last_id, value));
         self.count += 1;
@@ -54,6 +56,7 @@ impl<T> IdTable<T> {
         let size = (2 * self.slots.len()).max(SLOTS_MIN);
         let mut slots = Vec::new();
         slots.resize_with(size, || None);
+
         for entry in std::mem::replace(&mut self.slots, slots) {
             if let Some((id, _)) = entry {
                 let index = self.slot_index(id);
@@ -120,6 +123,7 @@ mod tests {
         let mut table = IdTable::default();
         let mut model = BTreeMap::new();
         let mut last = 0;
+
         for step in 0..10_000u32 {
             if random.chance(520) {
                 let id = table.insert(step);
@@ -130,9 +134,11 @@ mod tests {
                 let id = random.below(last + 2);
                 assert_eq!(table.remove(id), model.remove(&id));
             }
+
             let id = random.below(last + 2);
             assert_eq!(table.get(id), model.get(&id));
         }
+
         assert_eq!(table.len(), model.len());
         let mut entries: Vec<(u64, u32)> = table.iter().map(|(n, value)| (n, *value)).collect();
         entries.sort_unstable();

@@ -55,6 +55,7 @@ pub(crate) fn advertised_leadership(view: &View<'_>, group: GroupId) -> Leadersh
     if let Some(report) = newer_witness_report(view, group) {
         return report.leadership;
     }
+
     let local = view.leadership(group);
     let leader = local.leader.filter(|node| view.can_reach(*node));
     Leadership { leader, ..local }
@@ -71,12 +72,14 @@ pub(crate) fn partition_route(view: &View<'_>, key: PartitionKey) -> PartitionRo
     let Ok(group) = view.group_of(key) else {
         return route;
     };
+
     let missing = view
         .missing_replicas(key)
         .into_iter()
         .map(|replica| replica.node);
     (route.offline, route.out_of_sync) = missing.partition(|node| !is_up(view, *node));
     route.leadership = advertised_leadership(view, group);
+
     match newer_witness_report(view, group) {
         Some(report) => {
             route.out_of_sync.clone_from(&report.out_of_sync);
@@ -94,6 +97,7 @@ pub(crate) fn partition_route(view: &View<'_>, key: PartitionKey) -> PartitionRo
             }
         }
     }
+
     route.out_of_sync.extend(&route.offline);
     route
 }
