@@ -92,7 +92,10 @@ impl Error {
     /// Returns whether the controller refused a metadata change because the client is not
     /// authorized.
     pub fn is_forbidden(&self) -> bool {
-        matches!(self, Error::Cluster(refusal) if matches!(refusal.kind, corelog_cluster::ErrorKind::Forbidden(_)))
+        let Error::Cluster(refusal) = self else {
+            return false;
+        };
+        matches!(refusal.kind, corelog_cluster::ErrorKind::Forbidden(_))
     }
 }
 
@@ -154,7 +157,7 @@ impl fmt::Display for Error {
             },
             Error::Stopping => f.write_str("this broker is stopping"),
             Error::Cluster(error) => error.fmt(f),
-Error::Mirror(refusal) => refusal.fmt(f),
+            Error::Mirror(refusal) => refusal.fmt(f),
         }
     }
 }

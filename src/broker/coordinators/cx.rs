@@ -56,17 +56,28 @@ impl TopicCatalog for ImageTopics<'_> {
     }
 
     fn leader_epoch(&self, topic: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
-        let leadership = self.1.get(self.0.topic(topic)?.partition(partition)?.group);
-        leadership.leader.map(|_| leadership.epoch)
+        let group = self.0.topic(topic)?.partition(partition)?.group;
+        let leadership = self.1.get(group);
+        if leadership.leader.is_some() {
+            Some(leadership.epoch)
+        } else {
+            None
+        }
     }
 
     fn role(&self, topic: TopicId) -> Option<TopicRole> {
-        let role = self.0.topic(topic)?.mirror().map(|target| TopicRole {
-            role: target.role,
-            generation: target.generation,
-            revision: target.revision,
-        });
-        (self.0.feature_level() >= LEVEL_OF_MIRROR_FACTS).then(|| role.unwrap_or_default())
+        if self.0.feature_level() < LEVEL_OF_MIRROR_FACTS {
+            return None;
+        }
+
+        let Some(mirror) = self.0.topic(topic)?.mirror() else {
+            return Some(TopicRole::default());
+        };
+        Some(TopicRole {
+            role: mirror.role,
+            generation: mirror.generation,
+            revision: mirror.revision,
+        })
     }
 
     fn is_visible(&self, viewer: &TopicViewer, name: &str) -> bool {
@@ -75,16 +86,16 @@ impl TopicCatalog for ImageTopics<'_> {
             address: viewer.address,
         };
         let acls = self.0.acls();
-        let describe = AclOperation::Describe;
-        let decision = acls.authorize(requester, describe, ResourceType::Topic, name);
+        let decision = acls.authorize(requester, AclOperation::Describe, ResourceType::Topic, name);
+
         viewer.is_super_user || decision.is_allowed()
     }
 
     fn group_settings(&self, group: &str, defaults: &CoordinatorSettings) -> CoordinatorSettings {
-        let overrides = self.0.custom_group_settings(group);
-        let mut settings = overrides.map_or(*defaults, |overrides| {
-            with_group_config(*defaults, &overrides)
-        });
+        let mut settings = match self.0.custom_group_settings(group) {
+            Some(overrides) => with_group_config(*defaults, &overrides),
+            None => *defaults,
+        };
         settings.shares.has_dead_letter_topic = self.0.dead_letter_topic(group).is_some();
         settings
     }

@@ -107,16 +107,14 @@ impl DeadLetterDestination {
             count: 0,
             refused: None,
         };
-        let letters = letters
+        let mut letters = letters
             .iter()
-            .take_while(|letter| letter.offset < originals.end);
-        let mut letters = letters.peekable();
+            .take_while(|letter| letter.offset < originals.end)
+            .peekable();
 
         for (header, batch) in iter_batches(&originals.batches).flatten() {
-            if letters
-                .peek()
-                .is_none_or(|letter| letter.offset > header.last_offset())
-            {
+            let Some(next) = letters.peek() else { break };
+            if next.offset > header.last_offset() {
                 continue;
             }
 
@@ -127,10 +125,12 @@ impl DeadLetterDestination {
             for record in records.iter().map_while(Result::ok) {
                 // Compaction may have removed a letter's original.
                 while let Some(letter) = letters.next_if(|letter| letter.offset <= record.offset) {
-                    if !packer.push(
-                        letter,
-                        Some(&record).filter(|record| record.offset == letter.offset),
-                    ) {
+                    let original = if record.offset == letter.offset {
+                        Some(&record)
+                    } else {
+                        None
+                    };
+                    if !packer.push(letter, original) {
                         return packer.finish();
                     }
                 }
@@ -189,33 +189,43 @@ impl DeadLetterPacker<'_> {
             key: key.as_bytes(),
             value: Some(value.as_bytes()),
         });
-        let record_bytes = |(key, value)| record_bytes_max(key, value, &headers);
+        let bytes_max = self.destination.bytes_max;
         let fits =
-            |content: &_| BatchHeader::BYTES + record_bytes(*content) <= self.destination.bytes_max;
-        let copy = original.map(|record| (record.key, record.value));
+            |key, value| BatchHeader::BYTES + record_bytes_max(key, value, &headers) <= bytes_max;
+
         // If the original is too large, the dead letter has only its headers.
-        let content = copy.filter(fits).unwrap_or((None, None));
-        let refusal = match content {
-            _ if !fits(&content) => Some("their headers alone exceed its max.message.bytes"),
-            (None, _) if self.destination.needs_keys => {
-                Some("it is compacted, and they have no key")
-            }
-            _ => None,
+        let (key, value) = match original {
+            Some(record) if fits(record.key, record.value) => (record.key, record.value),
+            _ => (None, None),
         };
-        if let Some(reason) = refusal {
-            self.refused.get_or_insert((0, reason)).0 += 1;
-        } else {
-            let batch_bytes = self.builder.uncompressed_bytes() + record_bytes(content);
-            if !self.builder.is_empty()
-                && batch_bytes > self.destination.bytes_max.min(BATCH_BYTES_MAX)
-            {
-                return false;
-            }
-            let pushed = self.builder.push(self.now, content.0, content.1, &headers);
-            pushed.expect("a letter is bounded by ORIGINAL_BYTES_MAX");
+
+        if !fits(key, value) {
+            self.refuse("their headers alone exceed its max.message.bytes");
+            return true;
         }
+        if key.is_none() && self.destination.needs_keys {
+            self.refuse("it is compacted, and they have no key");
+            return true;
+        }
+
+        let batch_bytes =
+            self.builder.uncompressed_bytes() + record_bytes_max(key, value, &headers);
+        if !self.builder.is_empty() && batch_bytes > bytes_max.min(BATCH_BYTES_MAX) {
+            return false;
+        }
+
+        self.builder
+            .push(self.now, key, value, &headers)
+            .expect("a letter is bounded by ORIGINAL_BYTES_MAX");
         self.count += 1;
         true
+    }
+
+    /// Consumes a dead letter that the topic can't accept.
+    fn refuse(&mut self, reason: &'static str) {
+        let (refused_count, _) = self.refused.get_or_insert((0, reason));
+        *refused_count += 1;
+        self.count += 1;
     }
 
     /// Returns the batch and its counts. Panics if no dead letter was pushed.
@@ -224,8 +234,14 @@ impl DeadLetterPacker<'_> {
             self.count > 0,
             "the first letter always fits into the batch"
         );
+
+        let batch = if self.builder.is_empty() {
+            None
+        } else {
+            Some(self.builder.finish())
+        };
         PackedDeadLetters {
-            batch: (!self.builder.is_empty()).then(|| self.builder.finish()),
+            batch,
             count: self.count,
             refused: self.refused,
         }

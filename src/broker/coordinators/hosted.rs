@@ -81,6 +81,18 @@ struct ReleaseCondition {
     commits_required: u64,
 }
 
+impl ReleaseCondition {
+    /// Returns whether the effect is safe: its records have committed, and either a later commit or
+    /// the lease proves that this node was the leader during the step.
+    fn is_met(&self, committed_batches: u64, lease_end: Option<Monotonic>) -> bool {
+        let is_committed = self.commits_required <= committed_batches;
+        let has_later_commit = self.appended_before < committed_batches;
+        let is_within_lease = lease_end.is_some_and(|end| self.step_time <= end);
+
+        is_committed && (has_later_commit || is_within_lease)
+    }
+}
+
 /// An effect of a coordinator that runs only after all its earlier appends have committed.
 enum DeferredEffect {
     /// Replies to the request with this token.
@@ -99,8 +111,8 @@ impl HostedCoordinator {
     /// while no instance was hosted here, or while one was that has since been dropped.
     pub(super) fn new(
         instance: u64,
-        partition: String,
-        machine: Box<dyn Coordinator>,
+        partition_label: String,
+        state_machine: Box<dyn Coordinator>,
         deleted_topics: Vec<TopicId>,
     ) -> Self {
         let metadata_changes = PendingTopicChanges {
@@ -111,8 +123,8 @@ impl HostedCoordinator {
 
         Self {
             instance,
-            partition_label: partition,
-            state_machine: machine,
+            partition_label,
+            state_machine,
             is_loading: true,
             metadata_changes,
             is_write_blocked: false,
@@ -183,15 +195,21 @@ impl HostedCoordinator {
     /// Returns whether a tick has work to do: a due timer, a metadata change, an effect that waits
     /// only for the lease, or requests to refuse because the log `is_stalled`.
     pub(super) fn needs_tick(&self, now: Monotonic, is_stalled: bool) -> bool {
-        let is_timer_due = self
-            .state_machine
-            .deadline()
-            .is_some_and(|deadline| deadline <= now);
-        let is_due = !self.is_loading && (is_timer_due || self.metadata_changes.topics_changed);
-        let first = self.deferred.front();
-        let waits_for_lease = first
+        let has_event = self.is_timer_due(now) || self.metadata_changes.topics_changed;
+        let is_step_due = has_event && !self.is_loading;
+        let waits_for_lease = self
+            .deferred
+            .front()
             .is_some_and(|(condition, _)| condition.commits_required <= self.committed_batches);
-        is_due || waits_for_lease || is_stalled && !self.pending_requests.is_empty()
+        let must_refuse_requests = is_stalled && !self.pending_requests.is_empty();
+
+        is_step_due || waits_for_lease || must_refuse_requests
+    }
+
+    fn is_timer_due(&self, now: Monotonic) -> bool {
+        self.state_machine
+            .deadline()
+            .is_some_and(|deadline| deadline <= now)
     }
 
     /// Passes a request to the state machine. Refuses it if the coordinator is loading or
@@ -203,34 +221,37 @@ impl HostedCoordinator {
         write_capacity: Result<(), Error>,
         cx: &mut CoordinatorContext<'_>,
     ) {
-        let refusal = match write_capacity {
-            _ if self.is_loading => CoordinatorError::Loading,
-            Err(error) => {
-                self.warn_write_blocked(&error);
-                CoordinatorError::Unavailable
-            }
-            Ok(()) if self.pending_requests.len() >= PENDING_REQUESTS_MAX => {
-                CoordinatorError::Unavailable
-            }
-            Ok(()) => {
-                self.request_count += 1;
-                let token = CoordinatorToken(self.request_count);
-                self.pending_requests.insert(token, reply_to);
-                return self.step(CoordinatorEvent::Request { token, request }, cx);
-            }
+        let mut refuse = |error| {
+            cx.effects
+                .reply(reply_to, ShardReply::CoordinatorResult(Err(error)))
         };
-        cx.effects
-            .reply(reply_to, ShardReply::CoordinatorResult(Err(refusal)));
+        if self.is_loading {
+            return refuse(CoordinatorError::Loading);
+        }
+        if let Err(error) = write_capacity {
+            self.warn_write_blocked(&error);
+            return refuse(CoordinatorError::Unavailable);
+        }
+        if self.pending_requests.len() >= PENDING_REQUESTS_MAX {
+            return refuse(CoordinatorError::Unavailable);
+        }
+
+        self.request_count += 1;
+        let token = CoordinatorToken(self.request_count);
+        self.pending_requests.insert(token, reply_to);
+        self.step(CoordinatorEvent::Request { token, request }, cx);
     }
 
     /// Applies an event to the state machine. The event is ignored during loading, because the
     /// state is incomplete.
     pub(crate) fn step(&mut self, event: CoordinatorEvent, cx: &mut CoordinatorContext<'_>) {
-        if !self.is_loading {
-            let mut effects = Vec::new();
-            self.state_machine.step(&cx.step, event, &mut effects);
-            self.queue_effects(effects, cx);
+        if self.is_loading {
+            return;
         }
+
+        let mut effects = Vec::new();
+        self.state_machine.step(&cx.step, event, &mut effects);
+        self.queue_effects(effects, cx);
     }
 
     /// Submits the appends among a step's effects, and defers all other effects.
@@ -297,12 +318,8 @@ impl HostedCoordinator {
 
     /// Sends the deferred replies and starts the deferred jobs that are now safe, in order.
     pub(crate) fn release_deferred(&mut self, cx: &mut CoordinatorContext<'_>) {
-        // An effect is safe once its records have committed, and either a later commit or the lease
-        // proves that this node was the leader during the step.
         while let Some((condition, _)) = self.deferred.front()
-            && condition.commits_required <= self.committed_batches
-            && (condition.appended_before < self.committed_batches
-                || Some(condition.step_time) <= cx.lease_end)
+            && condition.is_met(self.committed_batches, cx.lease_end)
             && let Some((_, deferred)) = self.deferred.pop_front()
         {
             match deferred {
@@ -351,10 +368,7 @@ impl HostedCoordinator {
             );
         }
 
-        let is_due = self
-            .state_machine
-            .deadline()
-            .is_some_and(|deadline| deadline <= cx.step.now);
+        let is_due = self.is_timer_due(cx.step.now);
         let changes = std::mem::take(&mut self.metadata_changes);
         if !changes.topics_deleted.is_empty() {
             self.step(CoordinatorEvent::TopicsDeleted(changes.topics_deleted), cx);
@@ -383,12 +397,15 @@ impl HostedCoordinator {
 
     /// Logs why the coordinator can't store records, once per outage.
     pub(crate) fn warn_write_blocked(&mut self, cause: &Error) {
-        if !std::mem::replace(&mut self.is_write_blocked, true) {
-            tracing::warn!(
-                partition = self.partition_label,
-                "this coordinator waits, and its clients get a retriable error: {cause}"
-            );
+        if self.is_write_blocked {
+            return;
         }
+
+        self.is_write_blocked = true;
+        tracing::warn!(
+            partition = self.partition_label,
+            "this coordinator waits, and its clients get a retriable error: {cause}"
+        );
     }
 
     /// Applies a committed batch of the partition during loading. Unreadable records are logged and
@@ -399,16 +416,19 @@ impl HostedCoordinator {
         batch: &[u8],
         cx: &CoordinatorContext<'_>,
     ) {
-        if !header.attributes.is_control() {
-            if let Err(error) = self.replay_records(header, batch, cx) {
-                tracing::error!(
-                    partition = self.partition_label,
-                    offset = header.base_offset.0,
-                    "a coordinator's record cannot be read, and is skipped: {error}"
-                );
+        if header.attributes.is_control() {
+            if let Some(marker) = parse_marker(header, batch) {
+                self.state_machine.replay_marker(&marker);
             }
-        } else if let Some(marker) = parse_marker(header, batch) {
-            self.state_machine.replay_marker(&marker);
+            return;
+        }
+
+        if let Err(error) = self.replay_records(header, batch, cx) {
+            tracing::error!(
+                partition = self.partition_label,
+                offset = header.base_offset.0,
+                "a coordinator's record cannot be read, and is skipped: {error}"
+            );
         }
     }
 
@@ -420,8 +440,11 @@ impl HostedCoordinator {
         batch: &[u8],
         cx: &CoordinatorContext<'_>,
     ) -> Result<(), String> {
-        let transactional = header.attributes.is_transactional();
-        let producer = transactional.then(|| producer_of(header));
+        let producer = if header.attributes.is_transactional() {
+            Some(producer_of(header))
+        } else {
+            None
+        };
         let records = read_records(batch, RECORDS_BYTES_MAX).map_err(|e| e.to_string())?;
 
         let mut result = Ok(());

@@ -67,33 +67,40 @@ impl Coordinators {
     pub(crate) fn host(
         &mut self,
         group: GroupId,
-        partition: String,
-        machine: Box<dyn Coordinator>,
+        partition_label: String,
+        state_machine: Box<dyn Coordinator>,
         deleted_topics: Vec<TopicId>,
     ) -> u64 {
         self.instance_count += 1;
+        let instance = self.instance_count;
+
         let hosted =
-            HostedCoordinator::new(self.instance_count, partition, machine, deleted_topics);
+            HostedCoordinator::new(instance, partition_label, state_machine, deleted_topics);
         self.hosted.insert(group, hosted);
-        self.instance_count
+        instance
     }
 
     /// Drops the partition's coordinator, if any, after a loss of leadership or a failed append.
     /// Its pending requests fail with `NotCoordinator`.
     pub(crate) fn unhost(&mut self, group: GroupId, effects: &mut Effects) {
-        if let Some(hosted) = self.hosted.remove(&group) {
-            for reply_to in hosted.into_pending_requests() {
-                effects.reply(
-                    reply_to,
-                    ShardReply::CoordinatorResult(Err(CoordinatorError::NotCoordinator)),
-                );
-            }
+        let Some(hosted) = self.hosted.remove(&group) else {
+            return;
+        };
+
+        for reply_to in hosted.into_pending_requests() {
+            let refusal = ShardReply::CoordinatorResult(Err(CoordinatorError::NotCoordinator));
+            effects.reply(reply_to, refusal);
         }
     }
 
     /// Returns the Raft groups of all partitions that host a coordinator on this core.
     pub(crate) fn hosting_groups(&self) -> Vec<GroupId> {
         self.hosted.keys().copied().collect()
+    }
+
+    /// Returns whether the partition has a coordinator on this core, even one that is loading.
+    pub(crate) fn is_hosted(&self, group: GroupId) -> bool {
+        self.hosted.contains_key(&group)
     }
 
     pub(crate) fn get_mut(&mut self, group: GroupId) -> Option<&mut HostedCoordinator> {
@@ -135,12 +142,14 @@ impl Coordinators {
     /// Returns the coordinators that need a tick, in round-robin order after the one ticked last.
     /// If the log `is_stalled`, this includes all that have pending requests.
     pub(crate) fn due_for_tick(&self, now: Monotonic, is_stalled: bool) -> Vec<GroupId> {
-        let busy = self.hosted.iter();
-        let busy = busy.filter(|(_, hosted)| hosted.needs_tick(now, is_stalled));
-        let (mut order, after_last): (Vec<GroupId>, Vec<GroupId>) = busy
+        let (up_to_last, mut order): (Vec<GroupId>, Vec<GroupId>) = self
+            .hosted
+            .iter()
+            .filter(|(_, hosted)| hosted.needs_tick(now, is_stalled))
             .map(|(group, _)| *group)
             .partition(|group| Some(*group) <= self.last_ticked);
-        order.splice(0..0, after_last);
+
+        order.extend(up_to_last);
         order
     }
 

@@ -18,8 +18,11 @@ pub(crate) fn marker_parts(image: &MetadataImage, job: &WriteMarkersJob) -> Vec<
             continue;
         };
 
-        let indexes = indexes.iter().copied().map(PartitionIndex);
-        let existing = indexes.filter(|index| topic.partition(*index).is_some());
+        let existing = indexes
+            .iter()
+            .copied()
+            .map(PartitionIndex)
+            .filter(|index| topic.partition(*index).is_some());
         parts.extend(existing.map(|partition| MarkerPart {
             key: PartitionKey {
                 topic: topic.id,

@@ -50,7 +50,9 @@ pub(super) fn build_batches(
         }
     }
 
-    finished.extend(current.map(BatchBuilder::finish));
+    if let Some(last) = current {
+        finished.push(last.finish());
+    }
     finished
 }
 

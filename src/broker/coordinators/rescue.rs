@@ -108,13 +108,15 @@ impl RescuedRecords {
     /// Records of open transactions keep their order too. So a record that was written after them
     /// remains the newer one when they commit.
     pub(crate) fn into_batches(self, now: TimestampMs) -> Vec<BytesMut> {
-        let latest = self.latest_by_key.into_iter();
-        let mut ordered: Vec<(u64, Option<ProducerIdAndEpoch>, CoordinatorRecord)> = latest
+        let mut ordered: Vec<(u64, Option<ProducerIdAndEpoch>, CoordinatorRecord)> = self
+            .latest_by_key
+            .into_iter()
             .map(|(key, (sequence, value))| (sequence, None, CoordinatorRecord { key, value }))
             .collect();
         for (producer, records) in self.open_transactions.into_values() {
-            let records = records.into_iter();
-            ordered.extend(records.map(|(sequence, record)| (sequence, Some(producer), record)));
+            for (sequence, record) in records {
+                ordered.push((sequence, Some(producer), record));
+            }
         }
         ordered.sort_unstable_by_key(|(sequence, ..)| *sequence);
 
@@ -127,8 +129,8 @@ impl RescuedRecords {
             }
         }
 
-        let runs = runs.iter();
-        runs.flat_map(|(producer, records)| build_batches(records, *producer, now))
+        runs.iter()
+            .flat_map(|(producer, records)| build_batches(records, *producer, now))
             .collect()
     }
 }
@@ -164,7 +166,11 @@ impl RescueFile {
 
         let is_intact =
             header.starts_with(&MAGIC) && crc == corelog_base::crc32c(bytes.get(CRC_FIELD.end..)?);
-        (is_intact && version == VERSION).then(|| RescueFile {
+        if !is_intact || version != VERSION {
+            return None;
+        }
+
+        Some(RescueFile {
             term: Term(term),
             batches: batches.to_vec(),
         })

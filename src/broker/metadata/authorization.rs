@@ -23,15 +23,14 @@ impl AdminRequest {
                 .iter()
                 .map(|spec| vec![topic_action(Create, &spec.name)])
                 .collect(),
-            Self::DeleteTopics(ids) => {
-                // An unknown id requires no permission, because the planner rejects it.
-                let action = |id| {
-                    image
-                        .topic(id)
-                        .map(|existing| topic_action(Delete, &existing.name))
-                };
-                ids.iter().map(|id| Vec::from_iter(action(*id))).collect()
-            }
+            Self::DeleteTopics(ids) => ids
+                .iter()
+                .map(|id| match image.topic(*id) {
+                    Some(topic) => vec![topic_action(Delete, &topic.name)],
+                    // An unknown id requires no permission, because the planner rejects it.
+                    None => Vec::new(),
+                })
+                .collect(),
             Self::AddPartitions { topics, .. } => topics
                 .iter()
                 .map(|spec| vec![topic_action(Alter, &spec.topic)])
@@ -67,18 +66,14 @@ impl AdminRequest {
             return Vec::new();
         };
 
-        let check_action =
-            |action: &ResourceAction| caller.authorize(image.users(), image.acls(), action);
-        let check_part = |part: Vec<ResourceAction>| {
-            part.iter()
-                .try_for_each(check_action)
-                .map_err(Error::Cluster)
-        };
-        request
-            .required_actions(image)
-            .into_iter()
-            .map(check_part)
-            .collect()
+        let mut outcomes = Vec::new();
+        for part in request.required_actions(image) {
+            let outcome = part
+                .iter()
+                .try_for_each(|action| caller.authorize(image.users(), image.acls(), action));
+            outcomes.push(outcome.map_err(Error::Cluster));
+        }
+        outcomes
     }
 }
 

@@ -102,17 +102,15 @@ impl BootState {
     /// Holds the partition logs that the startup scan has found, until the metadata assigns them to
     /// replicas.
     pub(crate) fn stash(&mut self, logs: Vec<RestoredGroup>) {
-        let stashed = |log: RestoredGroup| {
-            let checkpoint = None;
-            (
-                log.group,
+        for restored in logs {
+            self.stashed.insert(
+                restored.group,
                 StashedLog {
-                    restored: log,
-                    checkpoint,
+                    restored,
+                    checkpoint: None,
                 },
-            )
-        };
-        self.stashed.extend(logs.into_iter().map(stashed));
+            );
+        }
         self.stashed.remove(&GroupId::METADATA);
     }
 
@@ -145,12 +143,15 @@ impl BootState {
         } = self.stashed.get_mut(&group)?;
 
         // If unflushed records were lost, the next start detects that by itself.
-        let kept = match replica_count_in_log(restored) {
+        let durability = match replica_count_in_log(restored) {
             Some(2..) => AckedDurability::OnOtherReplicas,
             _ => AckedDurability::Local,
         };
-        let compute = || RestoredPartition::from_log(restored, kept, now).checkpoint();
-        Some(checkpoint.get_or_insert_with(compute).clone())
+
+        let checkpoint = checkpoint.get_or_insert_with(|| {
+            RestoredPartition::from_log(restored, durability, now).checkpoint()
+        });
+        Some(checkpoint.clone())
     }
 
     /// Records that the data directory is a restored backup, which may lack this node's latest
@@ -191,10 +192,14 @@ impl BootState {
         image: &MetadataImage,
         topics: impl Iterator<Item = TopicId>,
     ) {
-        if self.directory_loss.unflushed_records {
-            let is_unflushed =
-                |id: &TopicId| image.topic_settings(*id).durability != Durability::Disk;
-            self.unflushed_topics.extend(topics.filter(is_unflushed));
+        if !self.directory_loss.unflushed_records {
+            return;
+        }
+
+        for topic in topics {
+            if image.topic_settings(topic).durability != Durability::Disk {
+                self.unflushed_topics.insert(topic);
+            }
         }
     }
 
@@ -206,25 +211,23 @@ impl BootState {
 
     /// Returns what the data directory may have lost while it held this replica of `topic`.
     pub(crate) fn directory_state(&self, replica_id: u64, topic: TopicId) -> DirectoryState {
+        // A replica that was assigned after startup had nothing to lose.
+        if let Some(first_new) = self.first_new_replica_id
+            && replica_id >= first_new
+        {
+            return DirectoryState::Intact;
+        }
+        if self.directory_loss.all_state {
+            return DirectoryState::LostState;
+        }
+
+        let has_lost_names = self.directory_loss.group_names;
         let is_unflushed = self.unflushed_topics.contains(&topic);
-        match self.directory_loss {
-            _ if self
-                .first_new_replica_id
-                .is_some_and(|first_new| replica_id >= first_new) =>
-            {
-                DirectoryState::Intact
-            }
-            DirectoryLoss {
-                all_state: true, ..
-            } => DirectoryState::LostState,
-            DirectoryLoss {
-                group_names: true, ..
-            } if is_unflushed => DirectoryState::UnflushedAndLostNames,
-            DirectoryLoss {
-                group_names: true, ..
-            } => DirectoryState::LostNames,
-            _ if is_unflushed => DirectoryState::Unflushed,
-            _ => DirectoryState::Intact,
+        match (has_lost_names, is_unflushed) {
+            (true, true) => DirectoryState::UnflushedAndLostNames,
+            (true, false) => DirectoryState::LostNames,
+            (false, true) => DirectoryState::Unflushed,
+            (false, false) => DirectoryState::Intact,
         }
     }
 
@@ -286,31 +289,28 @@ impl BootState {
     pub(crate) fn complete(&mut self, image: &MetadataImage) -> Vec<RemoveReplicaJob> {
         self.first_new_replica_id
             .get_or_insert(image.next_replica());
-        // Forked logs are removed too, because the cluster will assign their ids again.
-        let is_obsolete = |(group, _): &(GroupId, StashedLog)| {
-            *group < image.next_group() || self.forked.contains(group)
-        };
-        let (obsolete, unknown): (BTreeMap<_, _>, _) = std::mem::take(&mut self.stashed)
-            .into_iter()
-            .partition(is_obsolete);
-        self.stashed = unknown;
-        for StashedLog { restored, .. } in self.stashed.values() {
-            tracing::warn!(
-                topic_id = %restored.topic,
-                partition = %restored.partition,
-                "this partition is not in the metadata: its files are kept"
-            );
+
+        let mut removals = Vec::new();
+        for (group, stashed) in std::mem::take(&mut self.stashed) {
+            let RestoredGroup {
+                topic, partition, ..
+            } = stashed.restored;
+
+            // Forked logs are removed too, because the cluster will assign their ids again.
+            if group < image.next_group() || self.forked.contains(&group) {
+                let key = PartitionKey { topic, partition };
+                removals.push(RemoveReplicaJob { group, key });
+            } else {
+                tracing::warn!(
+                    topic_id = %topic,
+                    %partition,
+                    "this partition is not in the metadata: its files are kept"
+                );
+                self.stashed.insert(group, stashed);
+            }
         }
-        let jobs = obsolete
-            .into_iter()
-            .map(|(group, StashedLog { restored, .. })| RemoveReplicaJob {
-                group,
-                key: PartitionKey {
-                    topic: restored.topic,
-                    partition: restored.partition,
-                },
-            });
-        jobs.collect()
+
+        removals
     }
 
     /// Makes the metadata update `version` wait until `groups` have started, or until `deadline`.
@@ -321,7 +321,11 @@ impl BootState {
         groups: BTreeSet<GroupId>,
         deadline: Monotonic,
     ) {
-        let deadline = self.is_complete().then_some(deadline);
+        let deadline = if self.is_complete() {
+            Some(deadline)
+        } else {
+            None
+        };
         self.pending_starts
             .insert(version, PendingStarts { groups, deadline });
     }
@@ -384,16 +388,14 @@ pub(crate) fn replica_count_in_log(restored: &RestoredGroup) -> Option<usize> {
 /// Returns how many replicas on nodes other than `node` may be voters according to a log, or 0 if
 /// the log has no configuration.
 pub(crate) fn remote_voter_count(restored: &RestoredGroup, node: NodeId) -> usize {
-    let is_remote = |member: &&RaftMember| member.node != node;
-    let count_voters = |configuration: &Configuration| {
-        configuration
+    let count = max_over_configurations(restored, |configuration| {
+        let voters = configuration
             .voters
             .iter()
-            .chain(&configuration.outgoing_voters)
-            .filter(is_remote)
-            .count()
-    };
-    max_over_configurations(restored, count_voters).unwrap_or(0)
+            .chain(&configuration.outgoing_voters);
+        voters.filter(|voter| voter.node != node).count()
+    });
+    count.unwrap_or(0)
 }
 
 /// Returns the maximum of `count` over a log's last committed configuration and all uncommitted
@@ -410,8 +412,11 @@ fn max_over_configurations(
         .members
         .as_ref()
         .and_then(|(_, encoded)| count_in(encoded));
-    let changes = restored.entries.iter();
-    for change in changes.filter(|entry| entry.kind == EntryKind::Members) {
+    let changes = restored
+        .entries
+        .iter()
+        .filter(|entry| entry.kind == EntryKind::Members);
+    for change in changes {
         count_max = if change.index <= restored.hard_state.commit {
             count_in(&change.data)
         } else {

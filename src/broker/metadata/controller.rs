@@ -112,14 +112,14 @@ impl Controller {
     pub(crate) fn new(
         node: NodeId,
         core_count: u16,
-        voters: Vec<RaftMember>,
+        bootstrap_voters: Vec<RaftMember>,
         replay: &ReplayedMetadata,
     ) -> (Self, Vec<PublishedUpdate>) {
         let start = replay.restored.as_ref().map(|group| group.start.index);
         let mut controller = Self {
             node,
             core_count,
-            bootstrap_voters: voters,
+            bootstrap_voters,
             leadership: Leadership::UNKNOWN,
             planned_image: MetadataImage::default(),
             is_leader: false,
@@ -141,8 +141,8 @@ impl Controller {
             failure: None,
         };
 
-        let deleted = replay.deleted.topics().cloned().collect();
-        let deleted = controller.publish(UpdateContent::Deleted(deleted), Vec::new());
+        let topics = replay.deleted.topics().cloned().collect();
+        let deleted = controller.publish(UpdateContent::Deleted(topics), Vec::new());
         let records = vec![replay.image.snapshot()];
         let initial_image = controller.publish(UpdateContent::Records(records), Vec::new());
 
@@ -238,7 +238,11 @@ impl Controller {
     /// Returns the image that includes all uncommitted proposals, or `None` unless this node is the
     /// active controller.
     pub(crate) fn planned_image(&self) -> Option<&MetadataImage> {
-        self.is_ready.then_some(&self.planned_image)
+        if self.is_ready {
+            Some(&self.planned_image)
+        } else {
+            None
+        }
     }
 
     fn not_controller_error(&self) -> Error {
@@ -290,11 +294,7 @@ impl Controller {
         // This node may have been deposed without noticing. So a reply that refuses the change, or
         // finds it done already, is valid only once a later entry has committed. An empty entry is
         // enough.
-        let has_peers = self
-            .bootstrap_voters
-            .len()
-            .max(self.planned_image.voters().len())
-            > 1;
+        let has_peers = self.bootstrap_voters.len() > 1 || self.planned_image.voters().len() > 1;
         let must_confirm_leadership = has_peers && !requester_retries && self.proposed.is_empty();
         if must_confirm_leadership || !records.is_empty() {
             self.propose(&records, effects);
@@ -317,9 +317,10 @@ impl Controller {
     ) {
         self.observer.update(now, &self.planned_image, observed);
 
-        let has_left = |node| self.is_ready && self.planned_image.node(node).is_none();
-        self.observer
-            .retain_disks(|node| self.is_leader && !has_left(node));
+        self.observer.retain_disks(|node| {
+            let has_left = self.is_ready && self.planned_image.node(node).is_none();
+            self.is_leader && !has_left
+        });
 
         self.is_planning_due = true;
         self.plan_automatic_changes(effects);
@@ -337,13 +338,11 @@ impl Controller {
     /// Proposes the cluster's next automatic changes, such as moves. Does nothing unless this node
     /// is the active controller and something has happened since the last plan.
     pub(crate) fn plan_automatic_changes(&mut self, effects: &mut Effects) {
-        if !self.is_leader
-            || !self.is_ready
-            || self.failure.is_some()
-            || !std::mem::take(&mut self.is_planning_due)
-        {
+        let is_active = self.is_leader && self.is_ready && self.failure.is_none();
+        if !is_active || !self.is_planning_due {
             return;
         }
+        self.is_planning_due = false;
 
         let records = plan_maintenance(&self.planned_image, self.observer.observed());
         if records.is_empty() {
@@ -361,6 +360,11 @@ impl Controller {
 
     /// Proposes `records` to the metadata group as one entry, which takes one offset.
     fn propose(&mut self, records: &[MetadataRecord], effects: &mut Effects) {
+        assert!(
+            self.is_ready,
+            "only a controller with a valid planned image proposes changes"
+        );
+
         let base_offset = self.next_offset;
         self.next_offset = base_offset.plus(1);
         effects.consensus_inputs.push(ConsensusInput::Propose {
@@ -381,10 +385,12 @@ impl Controller {
         last_index: Option<LogIndex>,
         voters: &[RaftMember],
     ) -> Result<QuorumStatus, Error> {
+        let last_index = match last_index {
+            Some(index) if self.is_ready => index,
+            _ => return Err(self.not_controller_error()),
+        };
+
         let offset_after = |index: LogIndex| i64::try_from(index.0 + 1).unwrap_or(i64::MAX);
-        let last_index = last_index
-            .filter(|_| self.is_ready)
-            .ok_or(self.not_controller_error())?;
         Ok(QuorumStatus {
             leader: self.node,
             epoch: self.leadership.epoch,
@@ -441,12 +447,12 @@ impl Controller {
             }
         }
 
-        let applied = self.applied_index;
-        let reached = self
+        let reached: Vec<IndexWaiter> = self
             .index_waiters
-            .extract_if(.., |waiter| waiter.index <= applied);
-        for IndexWaiter { reply_to, .. } in reached.collect::<Vec<_>>() {
-            self.reply_when_applied(reply_to, effects);
+            .extract_if(.., |waiter| waiter.index <= self.applied_index)
+            .collect();
+        for waiter in reached {
+            self.reply_when_applied(waiter.reply_to, effects);
         }
 
         published
@@ -460,15 +466,19 @@ impl Controller {
         now: Monotonic,
     ) -> Option<LogStart> {
         let index = self.pending_log_start?.index;
-        let starts = LogStartBounds {
+        let bounds = LogStartBounds {
             desired: index.min(consensus.log_start_max(GroupId::METADATA)),
             replicated: consensus.log_start_max_for_all(GroupId::METADATA),
         };
 
         let allowed = self
             .log_start_delay
-            .allowed_start(starts, now, LAGGING_MEMBER_WAIT_MAX);
-        self.pending_log_start.take_if(|_| allowed == index)
+            .allowed_start(bounds, now, LAGGING_MEMBER_WAIT_MAX);
+        if allowed != index {
+            return None;
+        }
+
+        self.pending_log_start.take()
     }
 
     /// Replies once every core of this node has applied the metadata through `index`. Replies with
@@ -497,11 +507,11 @@ impl Controller {
     /// deadline. Requesters time out by themselves, but each outstanding reply holds a slot in the
     /// channel between two cores.
     pub(crate) fn expire_index_waiters(&mut self, now: Monotonic, effects: &mut Effects) {
-        for IndexWaiter { reply_to, .. } in self
+        let expired = self
             .index_waiters
-            .extract_if(.., |waiter| waiter.deadline <= now)
-        {
-            effects.reply(reply_to, ShardReply::MetadataAwaited(false));
+            .extract_if(.., |waiter| waiter.deadline <= now);
+        for waiter in expired {
+            effects.reply(waiter.reply_to, ShardReply::MetadataAwaited(false));
         }
     }
 
@@ -534,9 +544,8 @@ impl Controller {
         self.published_version += 1;
         let version = self.published_version;
 
-        let cores = (0..self.core_count).map(CoreId).collect_tree();
         let pending = PendingUpdate {
-            remaining_cores: cores,
+            remaining_cores: (0..self.core_count).map(CoreId).collect_tree(),
             replies,
             waiters: Vec::new(),
         };
@@ -574,7 +583,8 @@ impl Controller {
     /// memory is intact, but the next start would read the corrupt entries.
     pub(crate) fn report_corruption(&mut self, range: &Range<Offset>) {
         // Log only once: the reads for each lagging member find the corruption again.
-        if !std::mem::replace(&mut self.is_corrupt, true) {
+        if !self.is_corrupt {
+            self.is_corrupt = true;
             let Range { start, end } = range;
             tracing::error!("offsets {start} to {end} of the metadata are corrupt on disk");
         }
@@ -588,7 +598,8 @@ impl Controller {
     pub(crate) fn share_corruption(&mut self, is_peer_corrupt: bool, effects: &mut Effects) {
         let group = GroupId::METADATA;
         let is_corrupt = self.is_corrupt;
-        if std::mem::replace(&mut self.is_corruption_reported, is_corrupt) != is_corrupt {
+        if self.is_corruption_reported != is_corrupt {
+            self.is_corruption_reported = is_corrupt;
             effects
                 .consensus_inputs
                 .push(ConsensusInput::Corrupt { group, is_corrupt });
@@ -611,11 +622,13 @@ impl Controller {
     /// Proposes the planned image as one record, if this node is the active controller. Does
     /// nothing while the previous snapshot is still being replicated.
     fn propose_snapshot(&mut self, effects: &mut Effects) {
-        if self.pending_log_start.is_none() && self.is_ready && !self.snapshot_proposed {
-            self.snapshot_proposed = true;
-            let records = [self.planned_image.snapshot()];
-            self.propose(&records, effects);
+        let is_replicating_snapshot = self.snapshot_proposed || self.pending_log_start.is_some();
+        if !self.is_ready || is_replicating_snapshot {
+            return;
         }
+
+        self.snapshot_proposed = true;
+        self.propose(&[self.planned_image.snapshot()], effects);
     }
 }
 

@@ -55,8 +55,10 @@ impl DeletedTopics {
     /// Releases the names that were freed at least [`NAME_REUSE_DELAY`] ago, so that new topics may
     /// use them.
     pub(crate) fn tick(&mut self, now: Monotonic) {
-        self.recent_names
-            .retain(|_, since| now.since(*since.get_or_insert(now)) < NAME_REUSE_DELAY);
+        self.recent_names.retain(|_, first_tick| {
+            let freed_at = *first_tick.get_or_insert(now);
+            now.since(freed_at) < NAME_REUSE_DELAY
+        });
     }
 
     /// Whether a topic of this name was deleted so recently that a node with a lease may still have

@@ -41,7 +41,7 @@ impl TopicNameLease {
 
     /// Whether the lease expires after `time`.
     pub(crate) fn covers(&self, time: Monotonic) -> bool {
-        Some(time) < self.expires_at
+        self.expires_at.is_some_and(|expires_at| time < expires_at)
     }
 
     /// Extends the lease after a successful quorum read that began at `started`.

@@ -31,11 +31,11 @@ impl ClusterObserver {
         planned: &MetadataImage,
         latest: ObservedState,
     ) {
-        let epochs = planned.moves().map(|(_, _, moving)| moving.epoch);
-        let first_seen = |epoch| self.moves_first_seen.get(&epoch).copied().unwrap_or(now);
-        self.moves_first_seen = epochs
-            .map(|epoch| (epoch, first_seen(epoch)))
-            .collect_tree();
+        let previous = std::mem::take(&mut self.moves_first_seen);
+        for (_, _, moving) in planned.moves() {
+            let first_seen = previous.get(&moving.epoch).copied().unwrap_or(now);
+            self.moves_first_seen.insert(moving.epoch, first_seen);
+        }
 
         let slow = self
             .moves_first_seen

@@ -47,12 +47,26 @@ impl ReplicaPlacement {
         env: &CoreEnv,
     ) -> Option<Self> {
         let local_member = partition.members().find(|member| member.node == env.node)?;
+        if !env.owns(partition.group) {
+            return None;
+        }
+
         let target = partition.moving.as_ref().map(|moving| TargetConfiguration {
             voters: moving.target.clone(),
             learners: Vec::new(),
             epoch: moving.epoch,
         });
-        env.owns(partition.group).then(|| Self {
+        let id_before_recovery = if partition.forced_successor(env.node).is_some() {
+            partition
+                .replicas
+                .iter()
+                .find(|member| member.node == env.node)
+                .map(|member| member.id)
+        } else {
+            None
+        };
+
+        Some(Self {
             group: partition.group,
             key: PartitionKey {
                 topic,
@@ -66,25 +80,21 @@ impl ReplicaPlacement {
                 .filter(|member| *member != local_member)
                 .copied()
                 .collect(),
-            id_before_recovery: partition.forced_successor(env.node).and_then(|_| {
-                let previous = partition
-                    .replicas
-                    .iter()
-                    .find(|member| member.node == env.node);
-                previous.map(|member| member.id)
-            }),
+            id_before_recovery,
         })
     }
 
     /// Whether a log found on disk belongs to another replica. Either the partition has left this
     /// node and come back, or a fork has used its group id.
     pub(crate) fn is_foreign_log(&self, restored: &RestoredGroup) -> bool {
-        let has_id = |id: u64| restored.replica == id;
+        let is_same_partition =
+            restored.topic == self.key.topic && restored.partition == self.key.partition;
         // Replica id 0 means that the log has no id, and matches any replica.
-        (restored.topic, restored.partition) != (self.key.topic, self.key.partition)
-            || restored.replica != 0
-                && !has_id(self.local_member.id)
-                && !self.id_before_recovery.is_some_and(has_id)
+        let is_same_replica = restored.replica == 0
+            || restored.replica == self.local_member.id
+            || Some(restored.replica) == self.id_before_recovery;
+
+        !is_same_partition || !is_same_replica
     }
 
     /// Whether a forced reconfiguration has chosen this replica to continue as the only voter,
@@ -99,9 +109,11 @@ impl ReplicaPlacement {
     /// Any other replica has been given up by its group. With a target, it would send its log to
     /// the members that have continued without it.
     pub(crate) fn target_for(&self, replica_id: u64) -> Option<TargetConfiguration> {
-        self.target
-            .clone()
-            .filter(|_| replica_id == self.local_member.id)
+        if replica_id != self.local_member.id {
+            return None;
+        }
+
+        self.target.clone()
     }
 
     /// Returns the members with which consensus creates the partition's Raft group.
@@ -196,12 +208,12 @@ pub(crate) fn open_replica(
         Some(restored) => {
             log.configure(*group, config);
             // The caller reports a tail that an only replica may have lost.
-            let kept = if assignment.is_sole_replica() {
+            let durability = if assignment.is_sole_replica() {
                 AckedDurability::Local
             } else {
                 AckedDurability::OnOtherReplicas
             };
-            RestoredPartition::from_log(restored, kept, env.log.timestamp_now())
+            RestoredPartition::from_log(restored, durability, log.timestamp_now())
         }
         None => {
             let is_lost = state_loss == StateLoss::Everything;
@@ -210,11 +222,16 @@ pub(crate) fn open_replica(
             } else {
                 log.create_group(*group, key.topic, key.partition, config)
             };
-            let corruption =
-                is_lost.then(|| "its journal is corrupt and no longer names it".to_owned());
+            let failure = match created {
+                Err(error) => Some(error.to_string()),
+                Ok(_) if is_lost => {
+                    Some("its journal is corrupt and no longer names it".to_owned())
+                }
+                Ok(_) => None,
+            };
+
             let name = image.topic(key.topic).map_or("", |topic| &topic.name);
-            let failure = created.err().map(|error| error.to_string());
-            RestoredPartition::without_files(deleted.new_partition(name), failure.or(corruption))
+            RestoredPartition::without_files(deleted.new_partition(name), failure)
         }
     };
 
@@ -277,10 +294,13 @@ pub(crate) fn read_only_term(
     state_loss: StateLoss,
 ) -> Term {
     let stored = restored.map_or(Term(0), |restored| restored.hard_state.term);
-    let has_lost_end = restored.map_or(state_loss == StateLoss::Everything, |restored| {
-        let mut corruption = restored.corruption.iter();
-        corruption.any(|range| range.last == LogIndex(u64::MAX))
-    });
+    let has_lost_end = match restored {
+        Some(restored) => restored
+            .corruption
+            .iter()
+            .any(|range| range.last == LogIndex(u64::MAX)),
+        None => state_loss == StateLoss::Everything,
+    };
 
     if has_lost_end {
         recovery_term(now, stored)
@@ -328,44 +348,47 @@ pub(crate) fn create_raft_group(
 ) {
     let group = spec.group;
     let replica_id = spec.replica_id;
-    let restored = restored_log.map(|restored_log| match state_loss {
+
+    let stored_state = match restored_log {
+        None => RestoredRaftState::default(),
         // The log's entries are unusable. Keep only the hard state and the members.
-        StateLoss::Everything => RestoredRaftState {
-            hard_state: restored_log.hard_state,
-            configuration_entry: restored_log.members.clone(),
+        Some(log) if state_loss == StateLoss::Everything => RestoredRaftState {
+            hard_state: log.hard_state,
+            configuration_entry: log.members.clone(),
             ..RestoredRaftState::default()
         },
-        _ => raft_state_of(restored_log),
-    });
+        Some(log) => raft_state_of(log),
+    };
     let restored = RestoredRaftState {
         state_loss,
         is_forked: boot.forked.remove(&group),
-        may_be_outdated: restored.is_some(),
-        ..restored.unwrap_or_default()
+        may_be_outdated: restored_log.is_some(),
+        ..stored_state
     };
 
     let is_preferred = spec
         .voters
         .first()
         .is_some_and(|first| first.id == replica_id);
-    let stored = restored
+    let configuration = restored
         .configuration_entry
         .as_ref()
         .and_then(|(_, encoded)| Configuration::from_entry_data(encoded));
-    let members = stored.map_or_else(|| spec.voters.clone(), |stored| stored.members());
-    let is_lone = members.len() == 1 && members[0].id == replica_id;
+    let members = match configuration {
+        Some(configuration) => configuration.members(),
+        None => spec.voters.clone(),
+    };
+    let is_only_member = members.len() == 1 && members[0].id == replica_id;
+    let is_new = restored_log.is_none() && state_loss == StateLoss::Nothing;
 
-    effects
-        .consensus_inputs
-        .push(ConsensusInput::Create { spec, restored });
-    if is_lone || is_preferred && restored_log.is_none() && state_loss == StateLoss::Nothing {
-        effects
-            .consensus_inputs
-            .push(ConsensusInput::Campaign { group });
+    let inputs = &mut effects.consensus_inputs;
+    inputs.push(ConsensusInput::Create { spec, restored });
+    if is_only_member || (is_preferred && is_new) {
+        inputs.push(ConsensusInput::Campaign { group });
     }
-    effects
-        .consensus_inputs
-        .extend(target.map(|target| ConsensusInput::TargetConfiguration { group, target }));
+    if let Some(target) = target {
+        inputs.push(ConsensusInput::TargetConfiguration { group, target });
+    }
 }
 
 /// Converts a restored log into the state from which consensus starts.
@@ -421,28 +444,42 @@ pub(crate) fn log_config(assignment: &ReplicaAssignment) -> GroupConfig {
 
 /// Converts a topic's settings into the configuration of its logs.
 fn group_config(settings: &TopicSettings) -> GroupConfig {
-    // Without the `delete` policy, records are kept whatever their age and size.
     let CleanupPolicy { delete, compact } = settings.cleanup;
-    let compaction = settings.compaction;
-    let lag_max = compaction.lag_max.filter(|_| compact);
-    GroupConfig {
+    let mut config = GroupConfig {
         durability: match settings.durability {
             Durability::Disk => corelog_log::Durability::Disk,
             Durability::Written => corelog_log::Durability::Written,
             Durability::Memory => corelog_log::Durability::Memory,
         },
         segment_bytes_max: settings.segment_bytes,
-        // Only sealed segments are compacted, so a segment must roll within the maximum lag.
-        segment_age_max: lag_max.map_or(settings.segment_age, |lag| lag.min(settings.segment_age)),
-        retention_bytes: settings.retention_bytes.filter(|_| delete),
-        retention_age: settings.retention_age.filter(|_| delete),
-        compaction: compact.then_some(CompactionConfig {
+        segment_age_max: settings.segment_age,
+        retention_bytes: None,
+        retention_age: None,
+        compaction: None,
+    };
+
+    // Without the `delete` policy, records are kept whatever their age and size.
+    if delete {
+        config.retention_bytes = settings.retention_bytes;
+        config.retention_age = settings.retention_age;
+    }
+
+    if compact {
+        let compaction = settings.compaction;
+        config.compaction = Some(CompactionConfig {
             lag_min: compaction.lag_min,
             lag_max: compaction.lag_max,
             dirty_ppm_min: compaction.dirty_ppm_min,
             delete_retention: compaction.delete_retention,
-        }),
+        });
+
+        // Only sealed segments are compacted, so a segment must roll within the maximum lag.
+        if let Some(lag_max) = compaction.lag_max {
+            config.segment_age_max = settings.segment_age.min(lag_max);
+        }
     }
+
+    config
 }
 
 #[cfg(test)]

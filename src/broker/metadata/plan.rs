@@ -45,11 +45,13 @@ pub(crate) struct RequestPlanner<'a> {
 /// cluster.
 fn admission_reply(image: &MetadataImage, incarnation: u64) -> AdminReply {
     let members = image.metadata_replicas();
-    let mut matching = members
+    let admitted = members
         .iter()
-        .filter(|member| member.incarnation == incarnation);
+        .find(|member| member.incarnation == incarnation)
+        .expect("the node was just admitted");
+
     AdminReply::Admitted {
-        replica: matching.next().expect("the node was just admitted").replica,
+        replica: admitted.replica,
         cluster: image
             .cluster_id()
             .expect("a cluster that admits nodes has an id"),
@@ -82,16 +84,11 @@ impl<'a> RequestPlanner<'a> {
         // Authorize all parts first, because one part may revoke a permission that the next one
         // needs.
         let authorizations = request.authorize(planned).into_iter();
-        let planner = RequestPlanner::new(
-            planned,
-            random,
-            is_validate_only(request.without_envelope()),
-        );
-        RequestPlanner {
-            authorizations,
-            ..planner
-        }
-        .plan_request(request, voters, observed)
+        let validate_only = is_validate_only(request.without_envelope());
+
+        let mut planner = RequestPlanner::new(planned, random, validate_only);
+        planner.authorizations = authorizations;
+        planner.plan_request(request, voters, observed)
     }
 
     /// Dispatches a request to the planning function for its kind.
@@ -122,9 +119,9 @@ impl<'a> RequestPlanner<'a> {
             AdminRequest::ReserveProducerIds => self.reserve_producer_ids(),
             AdminRequest::Reassign {
                 partitions,
-                keeps_replication_factor: keeps_count,
+                keeps_replication_factor,
             } => self.plan_each(&partitions, |image, part| {
-                plan_reassign(image, observed, part, keeps_count)
+                plan_reassign(image, observed, part, keeps_replication_factor)
             }),
             AdminRequest::SetReplicationFactor(topics) => self
                 .plan_each(&topics, |image, (topic, factor)| {
@@ -221,7 +218,10 @@ impl<'a> RequestPlanner<'a> {
         &mut self,
         plan: impl FnOnce(&MetadataImage) -> std::result::Result<Vec<MetadataRecord>, PlanError>,
     ) -> Result<()> {
-        self.authorizations.next().transpose()?;
+        if let Some(Err(refusal)) = self.authorizations.next() {
+            return Err(refusal);
+        }
+
         let records = plan(&self.image).map_err(Error::Cluster)?;
         if self.records.len() + records.len() > RECORDS_MAX {
             return Err(Error::Cluster(PlanError {
@@ -245,8 +245,8 @@ impl<'a> RequestPlanner<'a> {
     ) -> PlannedChange {
         let outcomes = parts
             .iter()
-            .map(|part| self.plan_part(|image| plan(image, part)));
-        let outcomes = outcomes.collect();
+            .map(|part| self.plan_part(|image| plan(image, part)))
+            .collect();
         self.finish(AdminReply::Done(outcomes))
     }
 
@@ -287,21 +287,23 @@ impl<'a> RequestPlanner<'a> {
         observed: &ObservedState,
         parts: &[MirrorRequest],
     ) -> PlannedChange {
-        let outcomes = parts.iter().map(|part| {
+        let mut outcomes = Vec::new();
+        for part in parts {
             let id = self.new_topic_id();
-            self.plan_part(|image| plan_mirror(image, observed, part, id))
-        });
-        let outcomes = outcomes.collect();
+            outcomes.push(self.plan_part(|image| plan_mirror(image, observed, part, id)));
+        }
+
         self.finish(AdminReply::Done(outcomes))
     }
 
     /// Plans the creation of each topic under a new id.
     fn create_topics(mut self, observed: &ObservedState, topics: &[TopicSpec]) -> PlannedChange {
-        let created = topics.iter().map(|spec| {
+        let mut created = Vec::new();
+        for spec in topics {
             let id = self.new_topic_id();
-            self.create_topic(observed, spec, id)
-        });
-        let created = created.collect();
+            created.push(self.create_topic(observed, spec, id));
+        }
+
         self.finish(AdminReply::Created(created))
     }
 

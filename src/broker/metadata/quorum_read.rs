@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{CollectTree, NodeId, TimestampMs};
+use corelog_base::{CollectTree, NodeId};
 use corelog_cluster::MetadataImage;
 
 use crate::api::{ClockReport, QuorumStatus};
@@ -49,10 +49,13 @@ pub(crate) fn is_controller_confirmed(
     quorum: &QuorumStatus,
     responses: &[QuorumReadResponse],
 ) -> bool {
-    let agrees = |response: &&QuorumReadResponse| {
-        quorum.voters.contains(&response.node) && response.controller == Some(quorum.leader)
-    };
-    2 * responses.iter().filter(agrees).count() > quorum.voters.len()
+    let confirmations = responses
+        .iter()
+        .filter(|response| quorum.voters.contains(&response.node))
+        .filter(|response| response.controller == Some(quorum.leader))
+        .count();
+
+    2 * confirmations > quorum.voters.len()
 }
 
 /// Whether a majority of the image's voters names the same controller.
@@ -61,16 +64,15 @@ pub(crate) fn majority_agrees_on_controller(
     responses: &[QuorumReadResponse],
 ) -> bool {
     let voters = image.voters();
-    let is_voter =
-        |response: &&QuorumReadResponse| voters.iter().any(|voter| voter.node == response.node);
-    let named = || {
-        responses
-            .iter()
-            .filter(is_voter)
-            .filter_map(|response| response.controller)
-    };
-    named()
-        .any(|controller| 2 * named().filter(|other| *other == controller).count() > voters.len())
+    let named = responses
+        .iter()
+        .filter(|response| voters.iter().any(|voter| voter.node == response.node))
+        .filter_map(|response| response.controller);
+
+    named.clone().any(|controller| {
+        let votes = named.clone().filter(|other| *other == controller).count();
+        2 * votes > voters.len()
+    })
 }
 
 /// Whether a majority of the members' clocks agrees within [`CLOCK_SKEW_MS_MAX`], so that the other
@@ -79,11 +81,14 @@ pub(crate) fn majority_agrees_on_time(
     image: &MetadataImage,
     responses: &[QuorumReadResponse],
 ) -> bool {
-    majority_times(&member_nodes(image), responses).is_some_and(|comparison| {
-        comparison.lower_bound.is_some_and(|reached| {
-            comparison.wall_upper_bound.0.saturating_sub(reached.0) <= CLOCK_SKEW_MS_MAX
-        })
-    })
+    let Some(time) = majority_times(&member_nodes(image), responses) else {
+        return false;
+    };
+    let Some(lower_bound) = time.lower_bound else {
+        return false;
+    };
+
+    time.wall_upper_bound.0.saturating_sub(lower_bound.0) <= CLOCK_SKEW_MS_MAX
 }
 
 /// Returns all registered nodes, and the metadata voters that have not registered yet.
@@ -105,22 +110,25 @@ pub(crate) fn majority_times(
     members: &BTreeSet<NodeId>,
     responses: &[QuorumReadResponse],
 ) -> Option<ClusterTime> {
-    let from_members = || {
-        responses
-            .iter()
-            .filter(|response| members.contains(&response.node))
-    };
-    let sorted = |time: fn(ClockReport) -> TimestampMs| {
-        let mut times =
-            Vec::from_iter(from_members().filter_map(|response| response.clock.map(time)));
-        times.sort_unstable();
-        times
-    };
+    let mut steady_times = Vec::new();
+    let mut wall_times = Vec::new();
+    let mut response_count = 0;
+    for response in responses {
+        if !members.contains(&response.node) {
+            continue;
+        }
 
-    let steady_times = sorted(|clock| clock.steady);
-    let wall_times = sorted(|clock| clock.wall);
+        response_count += 1;
+        if let Some(clock) = response.clock {
+            steady_times.push(clock.steady);
+            wall_times.push(clock.wall);
+        }
+    }
 
-    let silent_count = members.len() - from_members().count();
+    steady_times.sort_unstable();
+    wall_times.sort_unstable();
+
+    let silent_count = members.len() - response_count;
     // The element at index `half` completes a majority, counted from either end.
     let half = usize::midpoint(steady_times.len(), silent_count);
 
@@ -134,7 +142,7 @@ pub(crate) fn majority_times(
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::LeaderEpoch;
+    use corelog_base::{LeaderEpoch, TimestampMs};
 
     use super::*;
 

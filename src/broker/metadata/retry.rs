@@ -6,39 +6,41 @@ use corelog_cluster::{
     ErrorKind, MetadataImage, NodeState, PolicyRequest, SurvivingReplica, TopicSpec, UserChange,
 };
 
+use crate::Error;
 use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
-use crate::{Error, Result};
 
 /// Returns, for each part of a request, whether `image` still lacks its change. Called before the
 /// first attempt. Empty for requests whose retries need no interpretation.
 pub(crate) fn parts_to_do(request: &AdminRequest, image: &MetadataImage) -> Vec<bool> {
     match request {
-        AdminRequest::CreateTopics { topics, .. } => {
-            let is_new = |spec: &TopicSpec| image.topic_named(&spec.name).is_none();
-            topics.iter().map(is_new).collect()
-        }
+        AdminRequest::CreateTopics { topics, .. } => topics
+            .iter()
+            .map(|spec| image.topic_named(&spec.name).is_none())
+            .collect(),
         AdminRequest::DeleteTopics(ids) => {
             ids.iter().map(|id| image.topic(*id).is_some()).collect()
         }
-        AdminRequest::AddPartitions { topics, .. } => {
-            let grows = topics
-                .iter()
-                .map(|spec| partition_count(image, &spec.topic) < spec.total);
-            grows.collect()
-        }
+        AdminRequest::AddPartitions { topics, .. } => topics
+            .iter()
+            .map(|spec| partition_count(image, &spec.topic) < spec.total)
+            .collect(),
         AdminRequest::Reassign { partitions, .. } => vec![true; partitions.len()],
         AdminRequest::SetNodeState { node, .. } => vec![image.node(*node).is_some()],
         AdminRequest::ForceReconfigure(survivor) => vec![!is_forced_to(image, survivor)],
-        AdminRequest::Policy(PolicyRequest::AlterUsers(changes)) => {
-            let credentials_exist = |change: &UserChange| {
-                let mut deleted = change.delete.iter();
-                deleted
-                    .all(|mechanism| image.users().credential(&change.name, *mechanism).is_some())
-            };
-            changes.iter().map(credentials_exist).collect()
-        }
+        AdminRequest::Policy(PolicyRequest::AlterUsers(changes)) => changes
+            .iter()
+            .map(|change| has_credentials_to_delete(image, change))
+            .collect(),
         _ => Vec::new(),
     }
+}
+
+/// Whether `image` still has every credential that `change` deletes.
+fn has_credentials_to_delete(image: &MetadataImage, change: &UserChange) -> bool {
+    change
+        .delete
+        .iter()
+        .all(|mechanism| image.users().credential(&change.name, *mechanism).is_some())
 }
 
 /// Corrects the reply to a retry: an error that means "done already" becomes a success, if the part
@@ -53,45 +55,54 @@ pub(crate) fn interpret_reply(
     to_do: &[bool],
     image: &MetadataImage,
 ) -> AdminReply {
-    let was_to_do = |index: usize| to_do.get(index).is_some_and(|flag| *flag);
+    let was_to_do = |index: usize| to_do.get(index) == Some(&true);
+
     match (reply, request) {
         (AdminReply::Created(outcomes), AdminRequest::CreateTopics { topics, .. }) => {
-            let parts = outcomes.into_iter().zip(topics).enumerate();
-            let parts = parts.map(|(index, (outcome, spec))| match outcome {
-                Err(error) if was_to_do(index) && has_kind(&error, ErrorKind::TopicExists) => {
-                    matching_topic(image, spec).ok_or(error)
-                }
-                Err(error) if error.is_forbidden() => Err(Error::TimedOut),
-                outcome => outcome,
-            });
-            AdminReply::Created(parts.collect())
+            let mut corrected = Vec::new();
+            for (index, (outcome, spec)) in outcomes.into_iter().zip(topics).enumerate() {
+                corrected.push(match outcome {
+                    Err(error) if was_to_do(index) && has_kind(&error, ErrorKind::TopicExists) => {
+                        matching_topic(image, spec).ok_or(error)
+                    }
+                    Err(error) if error.is_forbidden() => Err(Error::TimedOut),
+                    outcome => outcome,
+                });
+            }
+            AdminReply::Created(corrected)
         }
         (AdminReply::Done(outcomes), request) => {
-            let is_done = |index: usize, error: &Error| match request {
-                AdminRequest::DeleteTopics(_) => has_kind(error, ErrorKind::UnknownTopicId),
-                AdminRequest::AddPartitions { topics, .. } => topics
-                    .get(index)
-                    .is_some_and(|spec| partition_count(image, &spec.topic) == spec.total),
-                AdminRequest::Reassign { .. } => {
-                    has_kind(error, ErrorKind::NoReassignmentInProgress)
-                }
-                AdminRequest::SetNodeState {
-                    node,
-                    state: NodeState::Leaving,
-                } => image.node(*node).is_none(),
-                AdminRequest::ForceReconfigure(survivor) => is_forced_to(image, survivor),
-                AdminRequest::Policy(_) => has_kind(error, ErrorKind::UnknownCredential),
-                _ => false,
-            };
-            let parts = outcomes.into_iter().enumerate();
-            let parts = parts.map(|(index, outcome)| match outcome {
-                Err(error) if was_to_do(index) && is_done(index, &error) => Ok(()),
-                Err(error) if error.is_forbidden() => Err(Error::TimedOut),
-                outcome => outcome,
-            });
-            AdminReply::Done(parts.collect::<Vec<Result<()>>>())
+            let mut corrected = Vec::new();
+            for (index, outcome) in outcomes.into_iter().enumerate() {
+                corrected.push(match outcome {
+                    Err(error) if was_to_do(index) && is_done(request, index, &error, image) => {
+                        Ok(())
+                    }
+                    Err(error) if error.is_forbidden() => Err(Error::TimedOut),
+                    outcome => outcome,
+                });
+            }
+            AdminReply::Done(corrected)
         }
         (reply, _) => reply,
+    }
+}
+
+/// Whether the part of `request` at `index` has failed with `error` because it is done already.
+fn is_done(request: &AdminRequest, index: usize, error: &Error, image: &MetadataImage) -> bool {
+    match request {
+        AdminRequest::DeleteTopics(_) => has_kind(error, ErrorKind::UnknownTopicId),
+        AdminRequest::AddPartitions { topics, .. } => topics
+            .get(index)
+            .is_some_and(|spec| partition_count(image, &spec.topic) == spec.total),
+        AdminRequest::Reassign { .. } => has_kind(error, ErrorKind::NoReassignmentInProgress),
+        AdminRequest::SetNodeState {
+            node,
+            state: NodeState::Leaving,
+        } => image.node(*node).is_none(),
+        AdminRequest::ForceReconfigure(survivor) => is_forced_to(image, survivor),
+        AdminRequest::Policy(_) => has_kind(error, ErrorKind::UnknownCredential),
+        _ => false,
     }
 }
 
@@ -102,20 +113,23 @@ fn has_kind(error: &Error, kind: ErrorKind) -> bool {
 
 /// Returns the number of a topic's partitions, or 0 if the topic doesn't exist.
 fn partition_count(image: &MetadataImage, topic: &str) -> i32 {
-    let topic = image.topic_named(topic);
-    topic.map_or(0, |topic| {
-        i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)
-    })
+    let Some(topic) = image.topic_named(topic) else {
+        return 0;
+    };
+    i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)
 }
 
 /// Whether a forced reconfiguration has made `survivor` the only replica of its partition.
 fn is_forced_to(image: &MetadataImage, survivor: &SurvivingReplica) -> bool {
-    let topic = image.topic(survivor.topic);
-    let partition = topic.and_then(|topic| topic.partition(survivor.partition));
-    partition.is_some_and(|partition| {
-        partition.replicas == [survivor.replica]
-            && partition.forced_successor(survivor.replica.node).is_some()
-    })
+    let Some(topic) = image.topic(survivor.topic) else {
+        return false;
+    };
+    let Some(partition) = topic.partition(survivor.partition) else {
+        return false;
+    };
+
+    partition.replicas == [survivor.replica]
+        && partition.forced_successor(survivor.replica.node).is_some()
 }
 
 /// Describes the existing topic for a CreateTopics reply, if it matches `spec`.
@@ -126,19 +140,31 @@ fn matching_topic(image: &MetadataImage, spec: &TopicSpec) -> Option<CreatedTopi
         0 => spec.partitions,
         given => i32::try_from(given).unwrap_or(i32::MAX),
     };
-    let replication = i16::try_from(topic.replication_factor()).unwrap_or(i16::MAX);
-    let is_set = |(name, _): &(String, Option<String>)| topic.configs().contains_key(name);
+    let replication_factor = i16::try_from(topic.replication_factor()).unwrap_or(i16::MAX);
     let is_assigned = !spec.assignments.is_empty();
+
     // A negative count requests the default, and matches any value.
-    let is_same = (requested < 0 || requested == partitions)
-        && (spec.replication < 0 || is_assigned || spec.replication == replication)
-        && spec.configs.iter().all(is_set)
-        // Below feature level 5, a topic with manual assignments has one more config.
-        && (is_assigned || topic.configs().len() == spec.configs.len());
-    is_same.then(|| CreatedTopic {
+    let partitions_match = requested < 0 || requested == partitions;
+    let replication_matches =
+        spec.replication < 0 || is_assigned || spec.replication == replication_factor;
+    if !partitions_match || !replication_matches {
+        return None;
+    }
+
+    let has_all_configs = spec
+        .configs
+        .iter()
+        .all(|(name, _)| topic.configs().contains_key(name));
+    // Below feature level 5, a topic with manual assignments has one more config.
+    let has_other_configs = !is_assigned && topic.configs().len() != spec.configs.len();
+    if !has_all_configs || has_other_configs {
+        return None;
+    }
+
+    Some(CreatedTopic {
         id: topic.id,
         partition_count: PartitionIndex(partitions),
-        replication_factor: replication,
+        replication_factor,
         configs: topic.configs().clone(),
     })
 }

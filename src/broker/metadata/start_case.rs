@@ -112,14 +112,13 @@ impl StartFacts {
 
     /// Returns the cases of all table rows that match. A test shows that there is exactly one.
     fn matching_cases(self) -> impl Iterator<Item = StartCase> {
-        let is_match = move |(_, logs, directories, is_only): &DecisionRow| {
-            logs.contains(&self.log)
-                && directories.contains(&self.directory)
-                && is_only.contains(&self.is_only_replica)
-        };
         DECISION_TABLE
             .into_iter()
-            .filter(is_match)
+            .filter(move |(_, logs, directories, is_only)| {
+                logs.contains(&self.log)
+                    && directories.contains(&self.directory)
+                    && is_only.contains(&self.is_only_replica)
+            })
             .map(|(case, ..)| case)
     }
 }

@@ -32,7 +32,7 @@ pub(crate) enum UpdateContent {
 impl UpdateContent {
     /// Converts the update into the form that is sent to the cores. Records are applied to a copy
     /// of `image`, which must include all earlier updates.
-    pub(crate) fn into_step(self, image: &Arc<MetadataImage>) -> MetadataEvent {
+    pub(crate) fn into_event(self, image: &Arc<MetadataImage>) -> MetadataEvent {
         match self {
             // An empty entry only confirms the leader, so the image need not be copied.
             Self::Records(records) if records.is_empty() => {
@@ -90,16 +90,16 @@ fn deletions_implied_by(image: &MetadataImage, record: &MetadataRecord) -> Vec<M
     let mut snapshot_image = MetadataImage::default();
     let _ = snapshot_image.apply(record);
 
-    let deleted = image
+    image
         .topics()
-        .filter(|topic| snapshot_image.topic(topic.id).is_none());
-    let deleted = deleted.map(|topic| MetadataChange::TopicDeleted {
-        topic: topic.id,
-        groups: topic
-            .partitions()
-            .iter()
-            .map(|partition| (partition.index, partition.group))
-            .collect(),
-    });
-    deleted.collect()
+        .filter(|topic| snapshot_image.topic(topic.id).is_none())
+        .map(|topic| MetadataChange::TopicDeleted {
+            topic: topic.id,
+            groups: topic
+                .partitions()
+                .iter()
+                .map(|partition| (partition.index, partition.group))
+                .collect(),
+        })
+        .collect()
 }

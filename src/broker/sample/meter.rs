@@ -74,9 +74,11 @@ impl ShardMeter {
         entries: &[LogEntry],
         now: impl Fn() -> Monotonic,
     ) {
+        let Some(last) = entries.last() else { return };
+
         for probe in &mut self.probes {
             if probe.group == group && probe.appended.is_none() {
-                probe.appended = entries.last().map(|last| (last.index, now()));
+                probe.appended = Some((last.index, now()));
             }
         }
     }
@@ -175,7 +177,11 @@ impl LatencyProbe {
     /// at most `through`.
     fn append_time_if_covered(&self, group: GroupId, through: LogIndex) -> Option<Monotonic> {
         let (index, appended_at) = self.appended?;
-        (self.group == group && index <= through).then_some(appended_at)
+        if self.group == group && index <= through {
+            Some(appended_at)
+        } else {
+            None
+        }
     }
 }
 

@@ -15,13 +15,11 @@ use crate::view::View;
 /// Returns a cluster sample with the state of the nodes and the controller quorum. No partition is
 /// counted yet.
 pub(crate) fn start_cluster_sample(view: &View<'_>, image: Arc<MetadataImage>) -> ClusterSample {
-    let voters: Vec<NodeId> = image.voters().iter().map(|voter| voter.node).collect();
+    let mut voters: Vec<NodeId> = image.voters().iter().map(|voter| voter.node).collect();
     // The metadata of a single node names no voters.
-    let voters = if voters.is_empty() {
-        vec![view.node]
-    } else {
-        voters
-    };
+    if voters.is_empty() {
+        voters.push(view.node);
+    }
 
     let reachable = voters.iter().filter(|voter| view.can_reach(**voter));
     let leadership = view.leadership(GroupId::METADATA);
@@ -101,11 +99,16 @@ pub(crate) fn add_follower_lags(
 /// Returns whether a partition has no in-sync replica on this node, so that its offsets must be
 /// requested from the leader.
 pub(crate) fn needs_remote_offsets(view: &View<'_>, key: PartitionKey) -> bool {
-    let topic = view.image.topic(key.topic);
-    let partition = topic.and_then(|topic| topic.partition(key.partition));
-    partition.is_some_and(|partition| {
-        let out_of_sync = view.status.out_of_sync(partition.group);
-        !partition.has_replica_on(view.node)
-            || out_of_sync.iter().any(|replica| replica.node == view.node)
-    })
+    let Some(topic) = view.image.topic(key.topic) else {
+        return false;
+    };
+    let Some(partition) = topic.partition(key.partition) else {
+        return false;
+    };
+    if !partition.has_replica_on(view.node) {
+        return true;
+    }
+
+    let out_of_sync = view.status.out_of_sync(partition.group);
+    out_of_sync.iter().any(|replica| replica.node == view.node)
 }

@@ -50,8 +50,11 @@ impl Shard {
     pub(crate) fn update_isr(&mut self, from: NodeId, mut updates: IsrUpdates) -> IsrUpdates {
         updates.retain(|(group, out_of_sync)| {
             let leader = self.leaders.get(*group).leader;
-            leader.is_none_or(|leader| leader == from)
-                && self.status.set_out_of_sync(*group, out_of_sync)
+            if leader.is_some_and(|leader| leader != from) {
+                return false;
+            }
+
+            self.status.set_out_of_sync(*group, out_of_sync)
         });
         updates
     }
@@ -69,9 +72,8 @@ impl Shard {
 
         self.leaders.route_changes().notify();
         if let Some(controller) = &mut self.controller {
-            controller
-                .observer_mut()
-                .set_reachable(node, self.status.unreachable_since(node).is_none());
+            let is_reachable = self.status.unreachable_since(node).is_none();
+            controller.observer_mut().set_reachable(node, is_reachable);
         }
 
         if !reachability.is_reachable {
@@ -79,9 +81,12 @@ impl Shard {
             // report.
             self.leaders
                 .clear_unreachable_leader(node, |group, leadership| {
-                    let replica = self.replicas.get(&group);
-                    replica.is_some_and(|replica| replica.raft_leadership() == leadership)
-                        || group == GroupId::METADATA && self.controller.is_some()
+                    if group == GroupId::METADATA && self.controller.is_some() {
+                        return true;
+                    }
+                    self.replicas
+                        .get(&group)
+                        .is_some_and(|replica| replica.raft_leadership() == leadership)
                 });
         }
     }
@@ -176,7 +181,9 @@ impl Shard {
         let view = self.view();
         let mut findings = self.findings.clone();
 
-        if let Some(controller) = self.controller.as_ref().filter(|_| view.leads_metadata()) {
+        if let Some(controller) = &self.controller
+            && view.leads_metadata()
+        {
             health::drains::add_findings(view.image, controller.observed(), &mut findings);
         }
 
@@ -186,12 +193,10 @@ impl Shard {
     /// Returns this core's health report. The list of broken links is left empty.
     pub(crate) fn health_report(&self) -> HealthReport {
         let is_full = self.env.log.core_stats().disk_full;
+        let findings = self.collect_findings();
+
         HealthReport {
-            findings: merge_summaries(
-                self.collect_findings()
-                    .into_iter()
-                    .map(FindingSummary::from),
-            ),
+            findings: merge_summaries(findings.into_iter().map(FindingSummary::from)),
             led_groups: health::local_groups::leader_reports(&self.view()),
             unusable_replicas: self
                 .conditions

@@ -3,7 +3,7 @@
 
 use corelog_base::{GroupId, Offset, ProducerId, TimestampMs};
 use corelog_log::{AbortedRange, Checkpoint, LastProducerWrite, ProducerStateSource, SpillFile};
-use corelog_partition::{AbortedSpillFile, AbortedTransaction, Partition, ProducerStates};
+use corelog_partition::{AbortedTransaction, Partition, ProducerStates};
 use corelog_rt::{Shared, WeakShared};
 
 use super::shard::Shard;
@@ -46,9 +46,11 @@ impl ProducerStateSource for CheckpointSource {
         // Panic rather than return `None`, with which the log would settle new entries under its
         // old checkpoint. The next start would miss their transactions, and serve their records as
         // committed.
-        let shard = self.0.with(|shard| shard.clone());
-        let shard = shard.expect("the shard is attached before the log settles");
-        let shard = shard.upgrade()?;
+        let shard = self
+            .0
+            .with(|shard| shard.clone())
+            .expect("the shard is attached before the log settles")
+            .upgrade()?;
 
         shard.with(|shard| match shard.reader(group) {
             Ok(replica) => Some(replica.checkpoint()),
@@ -60,10 +62,11 @@ impl ProducerStateSource for CheckpointSource {
     }
 
     fn aborted_transactions(&self, group: GroupId, from: Offset, end: Offset) -> Vec<AbortedRange> {
-        let aborted =
-            self.with_partition(group, |partition| partition.aborted_transactions(from, end));
-        let aborted = aborted.unwrap_or_default().into_iter();
-        aborted.map(to_aborted_range).collect()
+        self.with_partition(group, |partition| partition.aborted_transactions(from, end))
+            .unwrap_or_default()
+            .into_iter()
+            .map(to_aborted_range)
+            .collect()
     }
 
     fn spill_files(&self, group: GroupId, from: Offset, end: Offset) -> Vec<SpillFile> {
@@ -90,22 +93,21 @@ impl ProducerStateSource for CheckpointSource {
 /// Returns the files of aborted transactions that a partition's checkpoint names. Returns none for
 /// a malformed checkpoint, which startup reports.
 pub fn spill_files(checkpoint: &[u8]) -> Vec<SpillFile> {
-    let producers = ProducerStates::restore(checkpoint, TimestampMs(0));
-    producers.map_or(Vec::new(), |producers| {
-        aborted_files_within(&producers, Offset(0), Offset(i64::MAX))
-    })
+    match ProducerStates::restore(checkpoint, TimestampMs(0)) {
+        Ok(producers) => aborted_files_within(&producers, Offset(0), Offset(i64::MAX)),
+        Err(_) => Vec::new(),
+    }
 }
 
 /// Returns the files that list aborted transactions within the offsets `from..end`.
 fn aborted_files_within(producers: &ProducerStates, from: Offset, end: Offset) -> Vec<SpillFile> {
-    let files = producers.aborted().overlapping_files(from, end);
-    files
-        .map(
-            |AbortedSpillFile {
-                 first_offset: first,
-                 last_marker: last,
-             }| SpillFile { first, last },
-        )
+    producers
+        .aborted()
+        .overlapping_files(from, end)
+        .map(|file| SpillFile {
+            first: file.first_offset,
+            last: file.last_marker,
+        })
         .collect()
 }
 

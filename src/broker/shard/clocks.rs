@@ -111,24 +111,27 @@ fn describe_skew(
 ) -> Option<String> {
     // The other clocks were read at some point during `local_wall`, so only a difference beyond
     // that interval counts.
-    let excess_ms = |later: TimestampMs, earlier: TimestampMs| {
-        Some(later.0.saturating_sub(earlier.0)).filter(|ms| *ms > CLOCK_SKEW_MS_MAX)
-    };
-    let (skew_ms, explanation) = if let Some(ms) = excess_ms(local_wall.start, *majority.end()) {
+    let ahead_of_most_ms = local_wall.start.0.saturating_sub(majority.end().0);
+    let behind_most_ms = majority.start().0.saturating_sub(local_wall.end.0);
+    let ahead_of_some_ms = local_wall.start.0.saturating_sub(majority.start().0);
+
+    let (skew_ms, explanation) = if ahead_of_most_ms > CLOCK_SKEW_MS_MAX {
         (
-            ms,
+            ahead_of_most_ms,
             "the clocks of most nodes, by which retention goes: correct it",
         )
-    } else if let Some(ms) = excess_ms(*majority.start(), local_wall.end) {
+    } else if behind_most_ms > CLOCK_SKEW_MS_MAX {
         (
-            -ms,
+            -behind_most_ms,
             "the clocks of most nodes, so it deletes old records that much later: correct it",
         )
-    } else {
+    } else if ahead_of_some_ms > CLOCK_SKEW_MS_MAX {
         (
-            excess_ms(local_wall.start, *majority.start())?,
+            ahead_of_some_ms,
             "another node's, and too few nodes agree to show which is right: check all clocks",
         )
+    } else {
+        return None;
     };
 
     Some(format!(

@@ -44,8 +44,10 @@ impl Shard {
             parts.push(part);
         }
 
-        let is_done = |part: &PartitionRead| matches!(part, PartitionRead::Done(_));
-        if !parts.iter().all(is_done) {
+        let is_done = parts
+            .iter()
+            .all(|part| matches!(part, PartitionRead::Done(_)));
+        if !is_done {
             effects.jobs.push(Job::Fetch(FetchJob {
                 reply_to,
                 request,
@@ -54,10 +56,12 @@ impl Shard {
             return;
         }
 
-        let outcomes = parts.into_iter().zip(&request.reads);
-        let outcomes =
-            outcomes.map(|(part, read)| self.with_backlog(&read.item, part.into_result()));
-        effects.reply(reply_to, ShardReply::Fetch(outcomes.collect()));
+        let outcomes = parts
+            .into_iter()
+            .zip(&request.reads)
+            .map(|(part, read)| self.with_backlog(&read.item, part.into_result()))
+            .collect();
+        effects.reply(reply_to, ShardReply::Fetch(outcomes));
     }
 
     /// Reads one partition of a fetch. Returns records from memory, a plan for a disk read, or an
@@ -82,13 +86,13 @@ impl Shard {
             }));
         }
 
-        let failed = |error| PartitionRead::Done(Err(error));
-        match part {
-            Ok(PartitionRead::Done(Ok(fetched))) if fetched.is_downloading() => self
-                .read_tiered(item, options, fetched)
-                .unwrap_or_else(failed),
-            part => part.unwrap_or_else(failed),
-        }
+        let outcome = match part {
+            Ok(PartitionRead::Done(Ok(fetched))) if fetched.is_downloading() => {
+                self.read_tiered(item, options, fetched)
+            }
+            local => local,
+        };
+        outcome.unwrap_or_else(|error| PartitionRead::Done(Err(error)))
     }
 
     /// Adds to a finished read the estimated size of the batches that it has left unread.

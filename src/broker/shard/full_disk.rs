@@ -13,7 +13,7 @@ use crate::step::effects::Effects;
 impl Shard {
     /// Adds to an outgoing Raft message whether a follower's disk is full, or where a leader's log
     /// starts.
-    pub(super) fn annotate_message(&self, message: &mut PeerMessage) {
+    pub(super) fn add_disk_state(&self, message: &mut PeerMessage) {
         if self.env.log.disk_fill() > DiskFill::Free {
             message.set_disk_full();
         }

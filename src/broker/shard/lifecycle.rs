@@ -101,11 +101,8 @@ impl Shard {
     /// Applies the controller's updates on this core, and queues them for all other cores.
     pub(crate) fn publish_updates(&mut self, updates: Vec<PublishedUpdate>, effects: &mut Effects) {
         for PublishedUpdate { version, content } in updates {
-            let step = content.into_step(&self.image);
-            let update = Arc::new(MetadataUpdate {
-                version,
-                event: step,
-            });
+            let event = content.into_event(&self.image);
+            let update = Arc::new(MetadataUpdate { version, event });
             effects.metadata_updates.push(Arc::clone(&update));
             self.apply_metadata(METADATA_CORE, &update, effects);
         }
@@ -148,12 +145,14 @@ impl Shard {
                     self.coordinators.note_metadata_change(change);
                 }
 
-                if self.image.members_epoch() != members_epoch && self.env.core() == METADATA_CORE {
+                if self.image.members_epoch() != members_epoch
+                    && self.env.core() == METADATA_CORE
+                    && let Some(target) = metadata_target(&self.image)
+                {
                     let group = GroupId::METADATA;
-                    let target = metadata_target(&self.image);
-                    effects.consensus_inputs.extend(
-                        target.map(|target| ConsensusInput::TargetConfiguration { group, target }),
-                    );
+                    effects
+                        .consensus_inputs
+                        .push(ConsensusInput::TargetConfiguration { group, target });
                 }
             }
             MetadataEvent::DeletedBeforeStart(topics) => {
@@ -202,7 +201,10 @@ impl Shard {
             MetadataChange::TopicDeleted { groups, .. } => {
                 self.forget_deleted_groups(groups, effects)
             }
-            _ => {}
+            MetadataChange::PartitionsAdded { .. }
+            | MetadataChange::PartitionMoved { .. }
+            | MetadataChange::PartitionRecovered { .. }
+            | MetadataChange::Nothing => {}
         }
     }
 
@@ -259,8 +261,9 @@ impl Shard {
                     self.apply_mirror_target(topic, effects);
                 }
 
-                let moves = self.image.moves();
-                let moves: Vec<_> = moves
+                let moves: Vec<_> = self
+                    .image
+                    .moves()
                     .map(|(topic, partition, _)| (topic.id, partition.index))
                     .collect();
                 for (topic, partition) in moves {
@@ -355,14 +358,15 @@ impl Shard {
         let directory = self.boot.directory_state(placement.local_member.id, topic);
         let is_lost = directory.may_have_lost_votes();
 
-        if let Some(restored) = restored
-            .as_ref()
-            .filter(|restored| placement.is_foreign_log(restored))
+        if let Some(restored) = &restored
+            && placement.is_foreign_log(restored)
         {
             self.boot.restash(restored.clone());
             // The next start could not detect what this directory has lost. So this start lasts
             // until the new log has recorded the loss.
-            starting.extend(is_lost.then_some(group));
+            if is_lost {
+                starting.insert(group);
+            }
             return;
         }
         if restored.is_none() && self.boot.may_have_stray_forks() {
@@ -382,7 +386,9 @@ impl Shard {
         if is_lost && placement.is_survivor() {
             self.env.log.set_replica(group, placement.local_member.id);
         }
-        if let Some(restored) = restored.as_ref().filter(|_| case == StartCase::Corrupt) {
+        if case == StartCase::Corrupt
+            && let Some(restored) = &restored
+        {
             let is_intact = directory == DirectoryState::Intact
                 || directory == DirectoryState::Unflushed && placement.remote_members.is_empty();
             // The only replica of a coordinator's partition gets a new log instead of a repair.
@@ -405,7 +411,8 @@ impl Shard {
 
         // Startup waits only for partitions that need no other node to elect a leader. A later
         // change waits for all its partitions, up to a deadline.
-        if replica_count == 1 && case != StartCase::LostState || self.boot.is_complete() {
+        let elects_alone = replica_count == 1 && case != StartCase::LostState;
+        if elects_alone || self.boot.is_complete() {
             starting.insert(group);
         }
     }
@@ -418,25 +425,31 @@ impl Shard {
         partition: PartitionIndex,
         effects: &mut Effects,
     ) {
-        let placement = self.placement_of(PartitionKey { topic, partition });
-        if let Some(placement) = placement
-            && self.replicas.contains_key(&placement.group)
-        {
-            let group = placement.group;
-            if self.replicas[&group].assignment.replica_id != placement.local_member.id {
-                self.force_reconfigure(&placement, effects);
-            }
-            let target =
-                self.allowed_target(&placement, self.replicas[&group].assignment.replica_id);
+        let Some(placement) = self.placement_of(PartitionKey { topic, partition }) else {
+            return;
+        };
+        let group = placement.group;
+        let Some(replica) = self.replicas.get(&group) else {
+            return;
+        };
+
+        if replica.assignment.replica_id != placement.local_member.id {
+            self.force_reconfigure(&placement, effects);
+        }
+
+        // A forced reconfiguration changes the replica's id, so read it again.
+        let replica_id = self.replicas[&group].assignment.replica_id;
+        if let Some(target) = self.allowed_target(&placement, replica_id) {
             effects
                 .consensus_inputs
-                .extend(target.map(|target| ConsensusInput::TargetConfiguration { group, target }));
-            // Announce the leader again: nodes that have lost their replica no longer learn it from
-            // consensus.
-            let leadership = self.leadership(group);
-            if leadership.leader == Some(self.env.node) {
-                effects.leader_changes.push((group, leadership));
-            }
+                .push(ConsensusInput::TargetConfiguration { group, target });
+        }
+
+        // Announce the leader again: nodes that have lost their replica no longer learn it from
+        // consensus.
+        let leadership = self.leadership(group);
+        if leadership.leader == Some(self.env.node) {
+            effects.leader_changes.push((group, leadership));
         }
     }
 
@@ -538,15 +551,14 @@ impl Shard {
     fn apply_topic_settings(&mut self, topic: TopicId) {
         let settings = self.image.topic_settings(topic);
         for (group, replica) in &mut self.replicas {
-            if replica.assignment.key.topic == topic {
-                replica.assignment.settings = settings.clone();
-                replica.assignment.offset_floor = self
-                    .image
-                    .offset_floor(topic, replica.assignment.key.partition);
-                self.env
-                    .log
-                    .configure(*group, log_config(&replica.assignment));
+            let assignment = &mut replica.assignment;
+            if assignment.key.topic != topic {
+                continue;
             }
+
+            assignment.settings = settings.clone();
+            assignment.offset_floor = self.image.offset_floor(topic, assignment.key.partition);
+            self.env.log.configure(*group, log_config(assignment));
         }
     }
 
@@ -570,10 +582,15 @@ impl Shard {
     /// Makes this core's leaders of a mirrored topic follow the topic's mirroring target.
     fn apply_mirror_target(&mut self, topic: TopicId, effects: &mut Effects) {
         let image = Arc::clone(&self.image);
-        if let Some(topic) = image.topic(topic).filter(|topic| topic.mirror().is_some()) {
-            for partition in topic.partitions() {
-                self.with_replica(partition.group, effects, Replica::advance_mirror_role);
-            }
+        let Some(topic) = image.topic(topic) else {
+            return;
+        };
+        if topic.mirror().is_none() {
+            return;
+        }
+
+        for partition in topic.partitions() {
+            self.with_replica(partition.group, effects, Replica::advance_mirror_role);
         }
     }
 
@@ -602,10 +619,12 @@ impl Shard {
     /// survivor.
     fn force_reconfigure(&mut self, placement: &ReplicaPlacement, effects: &mut Effects) {
         let last_epoch = self.highest_epoch(placement.group);
-        if let Some(replica) = self.replicas.get_mut(&placement.group) {
-            effects.consensus_inputs.extend(force::reconfigure(
-                replica, placement, last_epoch, &self.env,
-            ));
+        let Some(replica) = self.replicas.get_mut(&placement.group) else {
+            return;
+        };
+
+        if let Some(input) = force::reconfigure(replica, placement, last_epoch, &self.env) {
+            effects.consensus_inputs.push(input);
         }
     }
 }
@@ -614,7 +633,11 @@ impl Shard {
 /// changed.
 fn metadata_target(image: &MetadataImage) -> Option<TargetConfiguration> {
     let epoch = image.members_epoch();
-    (epoch > 0).then(|| TargetConfiguration {
+    if epoch == 0 {
+        return None;
+    }
+
+    Some(TargetConfiguration {
         voters: image.voters().to_vec(),
         learners: image.learners().to_vec(),
         epoch,

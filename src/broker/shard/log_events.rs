@@ -31,8 +31,9 @@ impl Shard {
                 }
                 // The core's log accepts no more appends, so all its groups fail.
                 LogEvent::Fenced { reason } => {
-                    let partitions = self.replicas.keys().copied();
-                    for group in partitions.chain([GroupId::METADATA]).collect::<Vec<_>>() {
+                    let mut groups: Vec<GroupId> = self.replicas.keys().copied().collect();
+                    groups.push(GroupId::METADATA);
+                    for group in groups {
                         self.fail_replica(group, &reason, effects);
                     }
 
@@ -85,10 +86,12 @@ impl Shard {
     /// Whether this core has a replica of the group, and its topic is internal or no longer in the
     /// image.
     fn is_internal_partition(&self, group: GroupId) -> bool {
-        self.replicas.get(&group).is_some_and(|replica| {
-            let topic = self.image.topic(replica.assignment.key.topic);
-            topic.is_none_or(|topic| is_internal(&topic.name))
-        })
+        let Some(replica) = self.replicas.get(&group) else {
+            return false;
+        };
+
+        let topic = self.image.topic(replica.assignment.key.topic);
+        topic.is_none_or(|topic| is_internal(&topic.name))
     }
 
     /// Retries the appends that wait for space in the log, in queue order. A replica that is

@@ -64,14 +64,14 @@ impl Shard {
                 continue;
             }
 
-            let oldest = self.env.log.oldest_segments(group, bytes).into_iter();
-            droppable.extend(oldest.take(SEGMENTS_PER_REPLICA_MAX).map(|segment| {
-                DroppableSegment {
+            let oldest = self.env.log.oldest_segments(group, bytes);
+            for segment in oldest.into_iter().take(SEGMENTS_PER_REPLICA_MAX) {
+                droppable.push(DroppableSegment {
                     group,
                     segment,
                     has_last_record: segment.end >= replica.partition().high_watermark(),
-                }
-            }));
+                });
+            }
         }
 
         droppable

@@ -19,24 +19,24 @@
 
 mod access;
 mod checkpoints;
-pub(crate) mod clocks;
-pub(crate) mod fetches;
-pub(crate) mod full_disk;
-pub(crate) mod lifecycle;
+mod clocks;
+mod fetches;
+mod full_disk;
+mod lifecycle;
 mod log_events;
-pub(crate) mod low_disk;
+mod low_disk;
 mod outputs;
 mod raft;
 mod removal;
 mod repairs;
-pub(crate) mod requests;
-pub(crate) mod rescue;
+mod requests;
+mod rescue;
 mod samples;
 // The shard itself: the other files are its steps.
 #[allow(clippy::module_inception)]
 mod shard;
 mod tiered_reads;
-pub(crate) mod timers;
+mod timers;
 mod waiting;
 
 pub(crate) use checkpoints::CheckpointSource;

@@ -2,9 +2,7 @@
 //! members.
 
 use corelog_base::{GroupId, HardState, LeaderEpoch, LogEntry, Offset, ProducerId};
-use corelog_consensus::{
-    Configuration, ConsensusInput, ConsensusOutput, PeerMessage, RaftRole, StateLoss,
-};
+use corelog_consensus::{Configuration, ConsensusInput, ConsensusOutput, RaftRole, StateLoss};
 use corelog_log::{Error, ErrorKind};
 
 use super::shard::Shard;
@@ -43,6 +41,7 @@ impl Shard {
     }
 
     /// Carries out one output of consensus.
+    #[expect(clippy::too_many_lines, reason = "one exhaustive match")]
     fn handle_output(&mut self, output: ConsensusOutput, effects: &mut Effects) {
         match output {
             ConsensusOutput::Append {
@@ -50,8 +49,11 @@ impl Shard {
                 entries,
                 hard_state,
             } => self.append_to_log(group, entries, hard_state, effects),
-            ConsensusOutput::Send { to, message } => {
-                effects.raft_messages.push((to, self.annotate(message)))
+            ConsensusOutput::Send { to, mut message } => {
+                // Consensus tracks neither the disk nor the load from producers.
+                self.add_disk_state(&mut message);
+                let message = self.replication.with_producer_load(message);
+                effects.raft_messages.push((to, message));
             }
             ConsensusOutput::Committed { group, entries, .. } if group == GroupId::METADATA => {
                 self.handle_metadata_commit(&entries, effects);
@@ -61,8 +63,8 @@ impl Shard {
                 entries,
                 is_durable,
             } => {
-                let now = || self.env.rt.now();
-                self.meter.record_commit(group, &entries, now);
+                self.meter
+                    .record_commit(group, &entries, || self.env.rt.now());
                 self.with_replica(group, effects, |replica, cx| {
                     replica.apply_committed(&entries, is_durable, cx);
                 });
@@ -86,7 +88,7 @@ impl Shard {
                 self.handle_role_change(group, leadership, role, log_end, effects);
             }
             ConsensusOutput::ProposalRefused { group, base_offset } => {
-                self.handle_refusal(group, base_offset, effects)
+                self.handle_refused_proposal(group, base_offset, effects)
             }
             ConsensusOutput::ReadEntries {
                 group,
@@ -105,80 +107,8 @@ impl Shard {
                 self.fail_replica(group, &reason, effects)
             }
             ConsensusOutput::LeaderReady { group } => self.handle_leader_ready(group, effects),
-            other => self.handle_repair_output(other, effects),
-        }
-    }
 
-    /// Handles a proposal that consensus has refused: the controller or the replica stops leading.
-    fn handle_refusal(&mut self, group: GroupId, base_offset: Offset, effects: &mut Effects) {
-        match &mut self.controller {
-            Some(controller) if group == GroupId::METADATA => {
-                controller.handle_refused_proposal(base_offset, effects)
-            }
-            _ => {
-                self.with_replica(group, effects, |replica, cx| replica.step_down(cx));
-            }
-        }
-    }
-
-    /// Lets a new leader start serving, now that it has committed an entry of its own term.
-    fn handle_leader_ready(&mut self, group: GroupId, effects: &mut Effects) {
-        match &mut self.controller {
-            Some(controller) if group == GroupId::METADATA => {
-                let updates = controller.handle_leader_ready(&self.image);
-                self.publish_updates(updates, effects);
-            }
-            _ => {
-                self.with_replica(group, effects, |replica, cx| {
-                    replica.handle_leader_ready(cx)
-                });
-            }
-        }
-    }
-
-    /// Adds the state that consensus doesn't track to an outgoing message: a full disk, the log
-    /// start, and the load from producers.
-    fn annotate(&self, mut message: PeerMessage) -> PeerMessage {
-        self.annotate_message(&mut message);
-        self.replication.with_producer_load(message)
-    }
-
-    /// Appends entries and the hard state to a group's log, if the replica's condition allows
-    /// writes.
-    fn append_to_log(
-        &mut self,
-        group: GroupId,
-        entries: Vec<LogEntry>,
-        hard_state: Option<HardState>,
-        effects: &mut Effects,
-    ) {
-        let now = || self.env.rt.now();
-        self.meter.record_append(group, &entries, now);
-
-        match self.conditions.get(group) {
-            // A corrupt replica's vote doesn't count, so it is reported as persisted without being
-            // stored.
-            ReplicaCondition::Corrupt => {
-                let stored = hard_state
-                    .map(|hard_state| ConsensusInput::HardStatePersisted { group, hard_state });
-                effects.consensus_inputs.extend(stored);
-            }
-            // The log has refused an entry, so later entries can't be appended either.
-            ReplicaCondition::Failed { .. }
-            | ReplicaCondition::ReadOnly
-            | ReplicaCondition::Removing => {}
-            ReplicaCondition::Serving | ReplicaCondition::Recovering(_) => {
-                if let Err(error) = self.env.log.append(group, entries, hard_state) {
-                    self.handle_append_error(group, &error, effects);
-                }
-            }
-        }
-    }
-
-    /// Carries out an output of consensus about a local or remote replica that has lost records or
-    /// its state.
-    fn handle_repair_output(&mut self, output: ConsensusOutput, effects: &mut Effects) {
-        match output {
+            // The remaining outputs concern a replica that has lost records or its state.
             ConsensusOutput::SnapshotNeeded { group, member } => {
                 effects.jobs.push(Job::SendSnapshot(SendSnapshotJob {
                     group,
@@ -187,23 +117,24 @@ impl Shard {
             }
             ConsensusOutput::InstallSnapshot {
                 group,
-                install_id: number,
+                install_id,
                 leader,
                 hard_state,
                 state_loss,
-                snapshot: beginning,
+                snapshot,
             } => {
                 // The new log needs space before the old one is deleted.
                 if !state_loss.includes_votes() {
-                    self.trim_if_full(group, beginning.start.offset, effects);
+                    self.trim_if_full(group, snapshot.start.offset, effects);
                 }
+
                 let job = InstallSnapshotJob {
                     group,
-                    snapshot_number: number,
+                    snapshot_number: install_id,
                     leader,
                     hard_state,
                     state_loss,
-                    snapshot: beginning,
+                    snapshot,
                     is_detached: false,
                     started_at: self.env.rt.now(),
                     copied_segments: Vec::new(),
@@ -231,7 +162,72 @@ impl Shard {
                 let partition = self.view().label(group);
                 tracing::info!(partition, "this replica is repaired and in sync again");
             }
-            _ => unreachable!("the caller handles all other outputs"),
+        }
+    }
+
+    /// Handles a proposal that consensus has refused: the controller or the replica stops leading.
+    fn handle_refused_proposal(
+        &mut self,
+        group: GroupId,
+        base_offset: Offset,
+        effects: &mut Effects,
+    ) {
+        match &mut self.controller {
+            Some(controller) if group == GroupId::METADATA => {
+                controller.handle_refused_proposal(base_offset, effects)
+            }
+            _ => {
+                self.with_replica(group, effects, |replica, cx| replica.step_down(cx));
+            }
+        }
+    }
+
+    /// Lets a new leader start serving, now that it has committed an entry of its own term.
+    fn handle_leader_ready(&mut self, group: GroupId, effects: &mut Effects) {
+        match &mut self.controller {
+            Some(controller) if group == GroupId::METADATA => {
+                let updates = controller.handle_leader_ready(&self.image);
+                self.publish_updates(updates, effects);
+            }
+            _ => {
+                self.with_replica(group, effects, |replica, cx| {
+                    replica.handle_leader_ready(cx)
+                });
+            }
+        }
+    }
+
+    /// Appends entries and the hard state to a group's log, if the replica's condition allows
+    /// writes.
+    fn append_to_log(
+        &mut self,
+        group: GroupId,
+        entries: Vec<LogEntry>,
+        hard_state: Option<HardState>,
+        effects: &mut Effects,
+    ) {
+        self.meter
+            .record_append(group, &entries, || self.env.rt.now());
+
+        match self.conditions.get(group) {
+            // A corrupt replica's vote doesn't count, so it is reported as persisted without being
+            // stored.
+            ReplicaCondition::Corrupt => {
+                if let Some(hard_state) = hard_state {
+                    effects
+                        .consensus_inputs
+                        .push(ConsensusInput::HardStatePersisted { group, hard_state });
+                }
+            }
+            // The log has refused an entry, so later entries can't be appended either.
+            ReplicaCondition::Failed { .. }
+            | ReplicaCondition::ReadOnly
+            | ReplicaCondition::Removing => {}
+            ReplicaCondition::Serving | ReplicaCondition::Recovering(_) => {
+                if let Err(error) = self.env.log.append(group, entries, hard_state) {
+                    self.handle_append_error(group, &error, effects);
+                }
+            }
         }
     }
 
@@ -244,8 +240,8 @@ impl Shard {
         };
         replica.mark_tail_lost(next_producer);
 
-        let end = self.env.log.last_position(group);
-        let end = end.map_or(0, |last| last.next_offset.0);
+        let last = self.env.log.last_position(group);
+        let end = last.map_or(0, |position| position.next_offset.0);
         let partition = self.view().label(group);
         tracing::warn!(
             partition,
@@ -274,14 +270,15 @@ impl Shard {
 
     /// Updates a replica's member count, and the log configuration that depends on it.
     fn handle_members_change(&mut self, group: GroupId, configuration: &Configuration) {
-        if let Some(replica) = self.replicas.get_mut(&group) {
-            let count = configuration.members().len();
-            replica.assignment.replica_count =
-                u32::try_from(count).expect("a group has few members");
-            self.env
-                .log
-                .configure(group, log_config(&replica.assignment));
-        }
+        let Some(replica) = self.replicas.get_mut(&group) else {
+            return;
+        };
+
+        let count = configuration.members().len();
+        replica.assignment.replica_count = u32::try_from(count).expect("a group has few members");
+        self.env
+            .log
+            .configure(group, log_config(&replica.assignment));
     }
 
     /// Fails a replica whose append the log has refused. A closed log is not reported as an error,
@@ -343,7 +340,10 @@ impl Shard {
     /// Passes committed metadata entries to the controller, publishes the resulting updates, and
     /// marks the entries as committed in the log.
     fn handle_metadata_commit(&mut self, entries: &[LogEntry], effects: &mut Effects) {
-        let (Some(controller), Some(last)) = (&mut self.controller, entries.last()) else {
+        let Some(controller) = &mut self.controller else {
+            return;
+        };
+        let Some(last) = entries.last() else {
             return;
         };
 

@@ -41,7 +41,11 @@ impl RaftGroups {
     /// buffer to [`RaftGroups::recycle`].
     pub(super) fn take_outputs(&mut self, now: Monotonic) -> Option<Vec<ConsensusOutput>> {
         self.consensus.flush(now, &mut self.outputs);
-        (!self.outputs.is_empty()).then(|| std::mem::take(&mut self.outputs))
+        if self.outputs.is_empty() {
+            return None;
+        }
+
+        Some(std::mem::take(&mut self.outputs))
     }
 
     /// Takes back the emptied output buffer, to reuse its allocation.
@@ -60,7 +64,11 @@ impl RaftGroups {
     /// woken if the time has become earlier.
     pub(super) fn end_turn(&mut self, effects: &mut Effects) {
         let due = self.consensus.next_deadline();
-        effects.needs_flush = due.is_some_and(|due| self.due.is_none_or(|previous| due < previous));
+        effects.needs_flush = match (due, self.due) {
+            (Some(due), Some(previous)) => due < previous,
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
         self.due = due;
     }
 }

@@ -1,6 +1,6 @@
 //! Stops the replicas that the metadata no longer assigns to this core.
 
-use corelog_base::{GroupId, RaftMember};
+use corelog_base::GroupId;
 use corelog_consensus::ConsensusInput;
 
 use super::shard::Shard;
@@ -18,27 +18,30 @@ impl Shard {
         let ReplicaAssignment {
             key, replica_id, ..
         } = replica.assignment;
-        let topic = self.image.topic(key.topic);
-        let partition = topic.and_then(|topic| topic.partition(key.partition));
-        let is_this_replica =
-            |member: &RaftMember| member.node == self.env.node && member.id == replica_id;
+        let Some(topic) = self.image.topic(key.topic) else {
+            return false;
+        };
+        let Some(partition) = topic.partition(key.partition) else {
+            return false;
+        };
+
         // Check `replicas` too: the survivor of a forced reconfiguration may still have its old id.
-        partition.is_some_and(|partition| {
-            partition
-                .replicas
-                .iter()
-                .chain(partition.members())
-                .any(is_this_replica)
-        })
+        partition
+            .replicas
+            .iter()
+            .chain(partition.members())
+            .any(|member| member.node == self.env.node && member.id == replica_id)
     }
 
     /// Stops the replicas of `groups` that the metadata no longer assigns to this node.
     pub(super) fn stop_moved_replicas(&mut self, groups: Vec<GroupId>, effects: &mut Effects) {
         for group in groups {
-            let replica = self.replicas.get(&group);
-            let Some(replica) = replica.filter(|replica| !self.is_still_assigned(replica)) else {
+            let Some(replica) = self.replicas.get(&group) else {
                 continue;
             };
+            if self.is_still_assigned(replica) {
+                continue;
+            }
 
             let key = replica.assignment.key;
             let last_followed = replica.last_known_leadership();
@@ -74,8 +77,12 @@ impl Shard {
         let stopped = self.with_replica(group, effects, |replica, cx| {
             replica.fail_pending_requests(error, cx)
         });
-        if stopped.is_none() && self.boot.take_stashed(group).is_none() {
-            return;
+        if stopped.is_none() {
+            // A replica that has not started may still have a log to remove.
+            let stashed = self.boot.take_stashed(group);
+            if stashed.is_none() {
+                return;
+            }
         }
 
         self.remove_replica(group, effects);

@@ -65,8 +65,8 @@ impl Shard {
                 });
             }
             RepairEvent::FilesRemoved(group, key) => self.handle_files_removed(group, key, effects),
-            RepairEvent::SnapshotPostponed(group, number) => {
-                self.raft.consensus.retry_snapshot(group, number)
+            RepairEvent::SnapshotPostponed(group, install_id) => {
+                self.raft.consensus.retry_snapshot(group, install_id)
             }
             RepairEvent::SnapshotAbandoned(restored) => {
                 if let Some(placement) = self.placement_of_log(&restored) {
@@ -90,11 +90,10 @@ impl Shard {
             RepairEvent::SnapshotInstalled(restored, state_loss)
                 if restored.group == GroupId::METADATA =>
             {
-                let controller = self.controller.as_ref();
                 // The controller skips entries up to its applied index, so only a restart can
                 // replace its image.
-                if controller
-                    .is_some_and(|controller| controller.applied_index() >= restored.start.index)
+                if let Some(controller) = &self.controller
+                    && controller.applied_index() >= restored.start.index
                 {
                     let reason = "this node had metadata that the others do not have: its next start reads the metadata again";
                     effects.fatal_error = Some(reason.to_owned());

@@ -132,8 +132,10 @@ impl Shard {
         group_of: impl Fn(&I) -> GroupId,
         query: impl Fn(ReplicaReader<'_>, &I) -> Result<T>,
     ) -> Outcomes<T> {
-        let query_item = |item| query(self.reader(group_of(item))?, item);
-        items.iter().map(query_item).collect()
+        items
+            .iter()
+            .map(|item| query(self.reader(group_of(item))?, item))
+            .collect()
     }
 
     /// Appends each batch of a produce request to its replica. The reply is sent once all batches
@@ -145,8 +147,10 @@ impl Shard {
             .open(reply_to, item_count(&request.items));
         self.waiting.produces.set_wait(request_id, request.wait);
 
-        if let (Some(first), Some(timed)) = (request.items.first(), request.timing) {
-            self.meter.start_probe(first.group, *timed);
+        if let Some(timing) = request.timing
+            && let Some(first) = request.items.first()
+        {
+            self.meter.start_probe(first.group, *timing);
         }
 
         for (index, item) in (0u32..).zip(request.items) {
@@ -226,7 +230,7 @@ impl Shard {
 
         let ShardCoordinatorRequest {
             group,
-            result_to: respond_to,
+            result_to,
             request,
             verified,
         } = request;
@@ -245,15 +249,15 @@ impl Shard {
             && let Some(replica) = self.replicas.get(&group)
             && let Err(refusal) = replica.check_transactional_offsets(producer, verified)
         {
-            return effects.reply(respond_to, ShardReply::CoordinatorResult(Err(refusal)));
+            return effects.reply(result_to, ShardReply::CoordinatorResult(Err(refusal)));
         }
 
         let delivered = self.with_coordinator(group, effects, |hosted, cx| {
-            hosted.handle_request(request, respond_to, capacity, cx);
+            hosted.handle_request(request, result_to, capacity, cx);
         });
         if delivered.is_none() {
             let refusal = Err(corelog_coordinator::Error::NotCoordinator);
-            effects.reply(respond_to, ShardReply::CoordinatorResult(refusal));
+            effects.reply(result_to, ShardReply::CoordinatorResult(refusal));
         }
     }
 
@@ -262,18 +266,19 @@ impl Shard {
     fn write_markers(&mut self, reply_to: ReplyTo, items: Vec<MarkerItem>, effects: &mut Effects) {
         let request_id = self.waiting.produces.open(reply_to, item_count(&items));
 
-        let commit_flushes = |item: &MarkerItem| {
+        let is_flushed_at_commit = items.iter().all(|item| {
             let replica = self.replicas.get(&item.group);
             replica.is_none_or(|replica| replica.assignment.settings.durability == Durability::Disk)
-        };
-        let appender = if items.iter().all(commit_flushes) {
-            Appender::Produce
-        } else {
-            Appender::Marker
-        };
+        });
 
         for (index, item) in (0u32..).zip(items) {
-            let appender = appender(RequestItemId::new(request_id, index));
+            let item_id = RequestItemId::new(request_id, index);
+            let appender = if is_flushed_at_commit {
+                Appender::Produce(item_id)
+            } else {
+                Appender::Marker(item_id)
+            };
+
             if self.lacks_coordinator(item.group) {
                 // The transaction's offsets may still be on their way into the partition's new log,
                 // and the marker must not precede them. The sender retries.
@@ -281,11 +286,8 @@ impl Shard {
                     leader: None,
                     epoch: self.leadership(item.group).epoch,
                 };
-                self.handle_replica_event(
-                    item.group,
-                    ReplicaEvent::Appended(appender, Err(error)),
-                    effects,
-                );
+                let event = ReplicaEvent::Appended(appender, Err(error));
+                self.handle_replica_event(item.group, event, effects);
                 continue;
             }
 
@@ -294,11 +296,8 @@ impl Shard {
             });
             if ended.is_none() {
                 let error = self.no_replica_error(item.group);
-                self.handle_replica_event(
-                    item.group,
-                    ReplicaEvent::Appended(appender, Err(error)),
-                    effects,
-                );
+                let event = ReplicaEvent::Appended(appender, Err(error));
+                self.handle_replica_event(item.group, event, effects);
             }
         }
     }
@@ -315,11 +314,8 @@ impl Shard {
             });
             if accepted.is_none() {
                 let error = self.no_replica_error(item.group);
-                self.handle_replica_event(
-                    item.group,
-                    ReplicaEvent::Trimmed(item_id, Err(error)),
-                    effects,
-                );
+                let event = ReplicaEvent::Trimmed(item_id, Err(error));
+                self.handle_replica_event(item.group, event, effects);
             }
         }
     }
@@ -327,14 +323,18 @@ impl Shard {
     /// Handles ListOffsets. Replies at once if all offsets are known in memory, and otherwise
     /// queues a job for the lookups.
     fn list_offsets(&self, reply_to: ReplyTo, items: &[ListOffsetItem], effects: &mut Effects) {
-        let seek = |item: &ListOffsetItem| self.reader(item.group)?.list_offset(item);
-        let seek_or_error =
-            |item| seek(item).unwrap_or_else(|error| OffsetLookup::Done(Err(error)));
-        let lookups: Vec<OffsetLookup> = items.iter().map(seek_or_error).collect();
-        if lookups
+        let mut lookups = Vec::with_capacity(items.len());
+        for item in items {
+            let lookup = self
+                .reader(item.group)
+                .and_then(|reader| reader.list_offset(item));
+            lookups.push(lookup.unwrap_or_else(|error| OffsetLookup::Done(Err(error))));
+        }
+
+        let is_done = lookups
             .iter()
-            .all(|lookup| matches!(lookup, OffsetLookup::Done(_)))
-        {
+            .all(|lookup| matches!(lookup, OffsetLookup::Done(_)));
+        if is_done {
             let outcomes = lookups.into_iter().map(OffsetLookup::into_result).collect();
             return effects.reply(reply_to, ShardReply::ListOffsets(outcomes));
         }
@@ -347,22 +347,22 @@ impl Shard {
     /// Returns the leader epoch of the record at `offset`, or `UNKNOWN`. Used for offsets that were
     /// looked up on disk.
     pub(crate) fn epoch_at(&self, group: GroupId, offset: Offset) -> LeaderEpoch {
-        let replica = self.replicas.get(&group);
-        let epoch = replica.and_then(|replica| replica.partition().epochs().epoch_at(offset));
-        epoch.unwrap_or(LeaderEpoch::UNKNOWN)
+        self.replicas
+            .get(&group)
+            .and_then(|replica| replica.partition().epochs().epoch_at(offset))
+            .unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
     /// Returns the log size of each replica on this core.
     fn partition_sizes(&self) -> Vec<PartitionSize> {
-        let sizes = self.replicas.iter().map(|(group, replica)| PartitionSize {
-            key: replica.assignment.key,
-            bytes: self
-                .env
-                .log
-                .group_stats(*group)
-                .map_or(0, |stats| stats.bytes),
-        });
-        sizes.collect()
+        let log = &self.env.log;
+        self.replicas
+            .iter()
+            .map(|(group, replica)| PartitionSize {
+                key: replica.assignment.key,
+                bytes: log.group_stats(*group).map_or(0, |stats| stats.bytes),
+            })
+            .collect()
     }
 }
 

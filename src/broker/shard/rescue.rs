@@ -8,14 +8,13 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use corelog_base::{GroupId, NodeId, Offset, Term};
-use corelog_consensus::{ConsensusInput, GroupSpec, StateLoss, TargetConfiguration};
+use corelog_consensus::{ConsensusInput, StateLoss, TargetConfiguration};
 use corelog_coordinator::CoordinatorKind;
 use corelog_log::RestoredGroup;
 
 use super::shard::Shard;
 use crate::api::PartitionKey;
 use crate::metadata::{ReplicaPlacement, empty_log, open_replica};
-use crate::replica::ReplicaAssignment;
 use crate::step::effects::Effects;
 use crate::step::job::{CoordinatorSnapshot, Job, RescueJob};
 
@@ -66,7 +65,7 @@ impl Shard {
         &mut self,
         group: GroupId,
         restored_log: Option<&RestoredGroup>,
-        exported: Option<CoordinatorSnapshot>,
+        snapshot: Option<CoordinatorSnapshot>,
         effects: &mut Effects,
     ) {
         let Some(replica) = self.replicas.get(&group) else {
@@ -86,18 +85,24 @@ impl Shard {
                     && matches!(configuration.voters[..], [only] if only.node == self.env.node)
             });
         let is_alone = replica.assignment.is_sole_replica() || is_only_voter;
-        if !hosts_coordinator || !is_alone || !self.coordinators.rescues.begin(group) {
+        if !hosts_coordinator || !is_alone {
             return;
         }
 
-        let corruption = restored_log
+        let is_new_rescue = self.coordinators.rescues.begin(group);
+        if !is_new_rescue {
+            return;
+        }
+
+        let corrupt_ranges = restored_log
             .iter()
-            .flat_map(|restored_log| &restored_log.corruption);
-        let corruption = corruption.map(|lost| lost.base_offset..lost.next_offset);
+            .flat_map(|log| &log.corruption)
+            .map(|lost| lost.base_offset..lost.next_offset)
+            .collect();
         effects.jobs.push(Job::Rescue(RescueJob {
             group,
-            corrupt_ranges: corruption.collect(),
-            snapshot: exported,
+            corrupt_ranges,
+            snapshot,
         }));
     }
 
@@ -112,25 +117,24 @@ impl Shard {
 
     /// Returns the replicas that are being added to a partition whose only voter is on this core.
     pub(crate) fn learners(&self, group: GroupId) -> Vec<RescueLearner> {
-        let key = self
-            .replicas
-            .get(&group)
-            .map(|replica| replica.assignment.key);
-        let Some(placement) = key.and_then(|key| self.placement_of(key)) else {
+        let Some(replica) = self.replicas.get(&group) else {
+            return Vec::new();
+        };
+        let Some(placement) = self.placement_of(replica.assignment.key) else {
             return Vec::new();
         };
 
         // After a recovery the metadata still lists the former voters, whose records were given up.
-        let added = placement
+        placement
             .remote_members
             .iter()
-            .filter(|member| !placement.replicas.contains(member));
-        let learners = added.map(|member| RescueLearner {
-            node: member.node,
-            must_respond: self.image.node(member.node).is_some()
-                && !self.image.is_drained(member.node),
-        });
-        learners.collect()
+            .filter(|member| !placement.replicas.contains(member))
+            .map(|member| RescueLearner {
+                node: member.node,
+                must_respond: self.image.node(member.node).is_some()
+                    && !self.image.is_drained(member.node),
+            })
+            .collect()
     }
 
     /// Makes a replica step down, so that its clients retry, and removes its group from consensus.
@@ -155,13 +159,10 @@ impl Shard {
     pub(crate) fn restart_empty(&mut self, group: GroupId, term: Term, effects: &mut Effects) {
         self.coordinators.rescues.expect_file(group);
 
-        let Some(key) = self
-            .replicas
-            .get(&group)
-            .map(|replica| replica.assignment.key)
-        else {
+        let Some(replica) = self.replicas.get(&group) else {
             return;
         };
+        let key = replica.assignment.key;
         let Some(placement) = self.placement_of(key) else {
             return;
         };
@@ -184,18 +185,15 @@ impl Shard {
             return;
         }
 
-        let empty = empty_log(group, key, term);
-        let target = self.allowed_target(&placement, placement.local_member.id);
         // After a recovery, the metadata names the former voters until the partition has its
         // replicas again.
-        let spec = if placement.is_survivor() {
-            GroupSpec {
-                voters: vec![placement.local_member],
-                ..placement.group_spec()
-            }
-        } else {
-            placement.group_spec()
-        };
+        let mut spec = placement.group_spec();
+        if placement.is_survivor() {
+            spec.voters = vec![placement.local_member];
+        }
+
+        let empty = empty_log(group, key, term);
+        let target = self.allowed_target(&placement, placement.local_member.id);
         self.start_engine(spec, target, Some(&empty), StateLoss::Nothing, effects);
     }
 
@@ -204,19 +202,18 @@ impl Shard {
     pub(crate) fn finish_rescue(&mut self, group: GroupId, effects: &mut Effects) {
         self.coordinators.rescues.mark_restored(group);
 
-        let Some(ReplicaAssignment {
-            key, replica_id, ..
-        }) = self.replicas.get(&group).map(|replica| &replica.assignment)
-        else {
+        let Some(replica) = self.replicas.get(&group) else {
+            return;
+        };
+        let Some(placement) = self.placement_of(replica.assignment.key) else {
             return;
         };
 
-        let target = self
-            .placement_of(*key)
-            .and_then(|placement| self.allowed_target(&placement, *replica_id));
-        effects
-            .consensus_inputs
-            .extend(target.map(|target| ConsensusInput::TargetConfiguration { group, target }));
+        if let Some(target) = self.allowed_target(&placement, replica.assignment.replica_id) {
+            effects
+                .consensus_inputs
+                .push(ConsensusInput::TargetConfiguration { group, target });
+        }
     }
 
     /// Returns the reassignment target that the replica `replica_id` may follow now. Returns `None`
@@ -228,8 +225,11 @@ impl Shard {
         replica_id: u64,
     ) -> Option<TargetConfiguration> {
         let may_lack_records = self.coordinators.rescues.may_have_file(placement.group);
-        let must_wait = may_lack_records && placement.is_sole_replica();
-        placement.target_for(replica_id).filter(|_| !must_wait)
+        if may_lack_records && placement.is_sole_replica() {
+            return None;
+        }
+
+        placement.target_for(replica_id)
     }
 }
 

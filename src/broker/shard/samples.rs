@@ -39,15 +39,16 @@ impl Shard {
         };
 
         let log = self.env.log.group_stats(group).unwrap_or_default();
-        let leads = replica.partition().leading_epoch().is_some();
+        let is_leader = replica.partition().leading_epoch().is_some();
         let out_of_sync = self.status.out_of_sync(group);
+        let is_lagging = out_of_sync
+            .iter()
+            .any(|lagging| lagging.node == self.env.node);
+
         sample.replicas.push(ReplicaSample {
             key: replica.assignment.key,
-            is_leader: leads,
-            is_in_sync: leads
-                || out_of_sync
-                    .iter()
-                    .all(|lagging| lagging.node != self.env.node),
+            is_leader,
+            is_in_sync: is_leader || !is_lagging,
             log_start: replica.partition().visible_start(),
             high_watermark: replica.partition().high_watermark(),
             records_end: replica.records_end,
@@ -55,7 +56,7 @@ impl Shard {
             traffic: std::mem::take(&mut replica.traffic),
         });
 
-        if leads && !replica.assignment.is_sole_replica() {
+        if is_leader && !replica.assignment.is_sole_replica() {
             let now = self.env.rt.now();
             survey::add_follower_lags(
                 &self.raft.consensus,
@@ -76,11 +77,10 @@ impl Shard {
         host: GroupId,
         from: &ProgressCursor,
     ) -> ProgressPage {
-        let hosted = self.coordinators.get_mut(host);
         let topics = ImageTopics(&self.image, &self.leaders);
-        let hosted = hosted.filter(|hosted| !hosted.is_loading());
-        hosted.map_or_else(ProgressPage::default, |hosted| {
-            hosted.progress(from, &topics)
-        })
+        match self.coordinators.get_mut(host) {
+            Some(hosted) if !hosted.is_loading() => hosted.progress(from, &topics),
+            _ => ProgressPage::default(),
+        }
     }
 }

@@ -244,11 +244,14 @@ impl Shard {
     /// replica doesn't lead, or no quorum has acknowledged it yet.
     fn leader_lease_end(&mut self, group: GroupId) -> Option<Monotonic> {
         let now = self.env.rt.now();
-        if self.replicas.get(&group)?.assignment.is_sole_replica() {
-            Some(now + LEADER_LEASE)
+        let is_sole_replica = self.replicas.get(&group)?.assignment.is_sole_replica();
+
+        let start = if is_sole_replica {
+            now
         } else {
-            Some(self.raft.consensus.lease_start(group, now)? + LEADER_LEASE)
-        }
+            self.raft.consensus.lease_start(group, now)?
+        };
+        Some(start + LEADER_LEASE)
     }
 
     /// Whether this replica's leader lease is valid, so that no other node can have newer records.
@@ -294,11 +297,8 @@ impl Shard {
 
         let appended = self.with_replica(group, effects, |replica, cx| replica.append(append, cx));
         if appended.is_none() {
-            self.handle_replica_event(
-                group,
-                ReplicaEvent::Appended(appender, Err(self.no_replica_error(group))),
-                effects,
-            );
+            let event = ReplicaEvent::Appended(appender, Err(self.no_replica_error(group)));
+            self.handle_replica_event(group, event, effects);
         }
     }
 
@@ -310,13 +310,16 @@ impl Shard {
         effects: &mut Effects,
         step: impl FnOnce(&mut HostedCoordinator, &mut coordinators::CoordinatorContext<'_>) -> O,
     ) -> Option<O> {
+        if !self.coordinators.is_hosted(group) {
+            return None;
+        }
+
         // Prefer the epoch in which this replica leads. A newer leader may have been announced
         // before this replica steps down.
         let replica = self.replicas.get(&group);
         let leading_epoch = replica.and_then(|replica| replica.partition().leading_epoch());
         let epoch = leading_epoch.unwrap_or(self.leadership(group).epoch);
         let offset_floor = replica.map(|replica| replica.assignment.offset_floor);
-        self.coordinators.get_mut(group)?;
 
         let now = self.env.rt.now();
         let lease_end = self.leader_lease_end(group);
@@ -357,18 +360,22 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return;
         };
-        let topic = self.image.topic(replica.assignment.key.topic);
-        let kind = topic.and_then(|topic| CoordinatorKind::from_topic(&topic.name));
-        let Some(kind) = kind.filter(|_| replica.accepts_appends()) else {
+        let Some(topic) = self.image.topic(replica.assignment.key.topic) else {
             return;
         };
+        let Some(kind) = CoordinatorKind::from_topic(&topic.name) else {
+            return;
+        };
+        if !replica.accepts_appends() {
+            return;
+        }
 
         self.coordinators.unhost(group, effects);
         // A coordinator replies from memory, so its leader lease must not lapse by quiescing.
         self.raft.consensus.keep_awake(group);
 
-        let machine = kind.new_coordinator(self.env.rt.random());
-        let partition = partition_label(&self.image, replica.assignment.key);
+        let state_machine = kind.new_coordinator(self.env.rt.random());
+        let label = partition_label(&self.image, replica.assignment.key);
         let deleted_topics = self
             .deleted_topics
             .topics()
@@ -376,7 +383,7 @@ impl Shard {
             .collect();
         let instance = self
             .coordinators
-            .host(group, partition, machine, deleted_topics);
+            .host(group, label, state_machine, deleted_topics);
         replica.set_coordinator(Some(instance));
 
         let partition = replica.partition();
@@ -427,11 +434,14 @@ impl Shard {
     /// Whether a partition needs a coordinator, and that coordinator is not running or is still
     /// loading.
     pub(super) fn lacks_coordinator(&self, group: GroupId) -> bool {
-        let replica = self.replicas.get(&group);
-        let topic = replica.and_then(|replica| self.image.topic(replica.assignment.key.topic));
-        let is_coordinated =
-            topic.is_some_and(|topic| CoordinatorKind::from_topic(&topic.name).is_some());
-        is_coordinated && !self.coordinators.is_loaded(group)
+        let Some(replica) = self.replicas.get(&group) else {
+            return false;
+        };
+        let Some(topic) = self.image.topic(replica.assignment.key.topic) else {
+            return false;
+        };
+
+        CoordinatorKind::from_topic(&topic.name).is_some() && !self.coordinators.is_loaded(group)
     }
 
     /// Passes a replica's event to the waiting requests, the coordinator or the metadata update
@@ -517,16 +527,19 @@ impl Shard {
     /// Whether the request creates a topic under a name that some node may still resolve to a
     /// deleted topic: see [`TopicNameLease`].
     fn reuses_leased_name(&self, request: &AdminRequest) -> bool {
-        let topics = request.new_topics();
+        if !self.view().has_peers() {
+            return false;
+        }
         let Some(planned) = self.controller.as_ref().and_then(Controller::planned_image) else {
             return false;
         };
-        let is_leased = |name: &str| {
+
+        request.new_topics().iter().any(|topic| {
+            let name = &topic.name;
             let was_taken = self.image.topic_named(name).is_some()
                 || self.deleted_topics.is_recently_deleted(name);
             was_taken && planned.topic_named(name).is_none()
-        };
-        self.view().has_peers() && topics.iter().any(|topic| is_leased(&topic.name))
+        })
     }
 
     /// Returns the state of the controller quorum.
@@ -576,10 +589,10 @@ impl Shard {
     /// Returns a partition's highest epoch known on this core, even if no leader was elected in it.
     pub(crate) fn highest_epoch(&self, group: GroupId) -> LeaderEpoch {
         let elected = self.leadership(group).epoch;
-        let replica = self.replicas.get(&group);
-        replica.map_or(elected, |replica| {
-            replica.raft_leadership().epoch.max(elected)
-        })
+        match self.replicas.get(&group) {
+            Some(replica) => replica.raft_leadership().epoch.max(elected),
+            None => elected,
+        }
     }
 
     /// Records that a group has a leader or has left this core. Acknowledges the metadata updates
@@ -592,10 +605,9 @@ impl Shard {
     /// Reports to the controller that this core has applied the metadata updates with these
     /// versions.
     pub(super) fn acknowledge_updates(&mut self, versions: Vec<u64>, effects: &mut Effects) {
-        let versions = versions.into_iter();
-        effects
-            .applied_updates
-            .extend(versions.map(|version| (METADATA_CORE, version)));
+        for version in versions {
+            effects.applied_updates.push((METADATA_CORE, version));
+        }
         self.boot.notify_if_ready();
     }
 

@@ -24,11 +24,16 @@ impl Shard {
         let Some(cache) = &mut self.tier_cache else {
             return;
         };
-        let topic_start = |source: CacheSource| {
+
+        let waiting_groups = cache.tick(now, |source| {
             let partition = self.replicas.get(&source.group)?.partition();
-            (partition.leading_epoch()? == source.epoch).then(|| partition.topic_start())
-        };
-        for group in cache.tick(now, topic_start) {
+            if partition.leading_epoch() != Some(source.epoch) {
+                return None;
+            }
+            Some(partition.topic_start())
+        });
+
+        for group in waiting_groups {
             self.end_watches(group, effects);
         }
     }
@@ -57,10 +62,8 @@ impl Shard {
         };
 
         let now = self.env.rt.now();
-        match self
-            .tier_cache()
-            .read(source, item.offset..local_start, limit, now)?
-        {
+        let offsets = item.offset..local_start;
+        match self.tier_cache().read(source, offsets, limit, now)? {
             CacheRead::Downloading => {}
             CacheRead::Hit {
                 batches,

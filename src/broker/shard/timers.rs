@@ -74,7 +74,7 @@ impl Shard {
                 .replicas
                 .values()
                 .any(|replica| replica.has_unchecked_change()),
-            "a replica has changed outside `Self::with_replica`"
+            "a replica has changed outside `Shard::with_replica`"
         );
 
         self.expire_produce_requests(effects);
@@ -90,8 +90,6 @@ impl Shard {
                 });
             }
         }
-        let next_producer = ProducerId(self.image.next_producer());
-        let next_producer = self.boot.is_complete().then_some(next_producer);
 
         self.check_host_clock();
         if self.view().has_peers() {
@@ -100,8 +98,13 @@ impl Shard {
 
         let permit = self.single_node_permit();
         self.warn_if_no_permit();
+
         let settings = self.image.broker_settings();
-        let mut pending_deletions = Vec::new();
+        let next_producer = if self.boot.is_complete() {
+            Some(ProducerId(self.image.next_producer()))
+        } else {
+            None
+        };
         let round = self.maintenance.next_round(
             self.env.rt.now(),
             self.steady_time(),
@@ -109,35 +112,44 @@ impl Shard {
             next_producer,
         );
 
+        let mut pending_deletions = Vec::new();
         for group in self.maintenance.take_due(self.replicas.keys().copied()) {
             self.with_replica(group, effects, |replica, cx| {
-                match (replica.run_maintenance(&round, cx), permit) {
-                    (Some(deletion), Some(permit)) => {
-                        replica.execute_deletion(deletion, permit, cx)
-                    }
-                    (Some(deletion), None) => pending_deletions.push((group, deletion)),
-                    (None, _) => {}
+                let Some(deletion) = replica.run_maintenance(&round, cx) else {
+                    return;
+                };
+                match permit {
+                    Some(permit) => replica.execute_deletion(deletion, permit, cx),
+                    None => pending_deletions.push((group, deletion)),
                 }
             });
         }
 
-        if let Some(controller) = &mut self.controller {
-            let now = self.env.rt.now();
-            let node = self.env.node;
-            let voters = self
-                .raft
-                .consensus
-                .voter_statuses(GroupId::METADATA, now, Duration::ZERO);
-            let mut peers = voters.iter().filter(|voter| voter.member.node != node);
-            controller.share_corruption(
-                peers.any(|voter| voter.is_corrupt && !voter.is_unreachable),
-                effects,
-            );
-            controller.snapshot_if_due(effects);
-            self.advance_metadata_log_start(effects);
-        }
+        self.maintain_metadata_log(effects);
 
         pending_deletions
+    }
+
+    /// Shortens the metadata log by a snapshot if it is long, or corrupt on any reachable voter.
+    /// Does nothing on a core without the controller.
+    fn maintain_metadata_log(&mut self, effects: &mut Effects) {
+        let Some(controller) = &mut self.controller else {
+            return;
+        };
+
+        let now = self.env.rt.now();
+        let voters = self
+            .raft
+            .consensus
+            .voter_statuses(GroupId::METADATA, now, Duration::ZERO);
+        let is_peer_corrupt = voters
+            .iter()
+            .filter(|voter| voter.member.node != self.env.node)
+            .any(|voter| voter.is_corrupt && !voter.is_unreachable);
+
+        controller.share_corruption(is_peer_corrupt, effects);
+        controller.snapshot_if_due(effects);
+        self.advance_metadata_log_start(effects);
     }
 
     /// Replies to the produce requests that have timed out, so that their batches release their
@@ -151,12 +163,15 @@ impl Shard {
             return;
         }
 
-        let waiting = self
+        let waiting_groups: Vec<GroupId> = self
             .replicas
             .iter()
-            .filter(|(_, replica)| replica.has_pending_appends());
+            .filter(|(_, replica)| replica.has_pending_appends())
+            .map(|(group, _)| *group)
+            .collect();
+
         let has_timed_out = |item: RequestItemId| timed_out.contains(&item.request_id());
-        for group in waiting.map(|(group, _)| *group).collect::<Vec<_>>() {
+        for group in waiting_groups {
             self.with_replica(group, effects, |replica, cx| {
                 replica.expire_appends(&has_timed_out, cx)
             });
@@ -169,8 +184,11 @@ impl Shard {
         let is_own_quorum = !self.view().has_peers() && self.has_current_settings();
         let now = self.env.rt.now();
         let time = self.steady_time();
-        (is_own_quorum && self.maintenance.is_startup_grace_over(now))
-            .then(|| self.maintenance.grant_local_permit(now, time))
+        if !is_own_quorum || !self.maintenance.is_startup_grace_over(now) {
+            return None;
+        }
+
+        Some(self.maintenance.grant_local_permit(now, time))
     }
 
     /// Whether startup has replayed all metadata, and recorded the edits to this node's
@@ -213,11 +231,12 @@ impl Shard {
     /// Returns whether the caller should start a quorum read for a permit to delete now, and if so
     /// records it as started. `waiting_count` replicas wait for the permit.
     pub(crate) fn start_quorum_read(&mut self, waiting_count: usize) -> bool {
-        let may_read = self.view().has_peers() && self.has_current_settings();
-        may_read
-            && self
-                .maintenance
-                .try_start_quorum_read(self.env.rt.now(), waiting_count)
+        if !self.view().has_peers() || !self.has_current_settings() {
+            return false;
+        }
+
+        self.maintenance
+            .try_start_quorum_read(self.env.rt.now(), waiting_count)
     }
 
     /// Ends a quorum read, and carries out the `due` deletions if it has yielded a permit.
@@ -264,20 +283,21 @@ impl Shard {
             };
             observed.needed_voters = needed.iter().map(|member| member.node).collect_tree();
         }
-        let has_leader = |group| {
-            let leader = view.leadership(group).leader;
-            leader.is_some_and(|leader| !observed.unreachable.contains(&leader))
-        };
+
         if view.leads_metadata() {
-            let partitions = view.image.topics().flat_map(|topic| topic.partitions());
-            let groups = partitions.map(|partition| partition.group);
-            observed.leaderless = groups.filter(|group| !has_leader(*group)).collect_tree();
+            for partition in view.image.topics().flat_map(|topic| topic.partitions()) {
+                let leader = view.leadership(partition.group).leader;
+                if leader.is_none_or(|leader| observed.unreachable.contains(&leader)) {
+                    observed.leaderless.insert(partition.group);
+                }
+            }
         }
 
         if view.has_controller {
             for (group, replicas) in view.status.all_out_of_sync() {
-                let replicas = replicas.iter().map(|replica| (group, replica.node));
-                observed.out_of_sync.extend(replicas);
+                for replica in replicas {
+                    observed.out_of_sync.insert((group, replica.node));
+                }
             }
         }
         observed.expects_disk_reports = view.image.feature_level() >= LEVEL_OF_SAFETY_RULES;

@@ -70,10 +70,9 @@ impl WaitingRequests {
         effects: &mut Effects,
     ) {
         if let Some((reply_to, outcomes)) = self.produces.complete_item(item, outcome) {
-            let flushed = DurableReply::Markers(outcomes);
             effects.jobs.push(Job::FlushAndReply(FlushAndReplyJob {
                 reply_to,
-                reply: flushed,
+                reply: DurableReply::Markers(outcomes),
             }));
         }
     }
@@ -87,10 +86,9 @@ impl WaitingRequests {
         effects: &mut Effects,
     ) {
         if let Some((reply_to, outcomes)) = self.trims.complete_item(item, outcome) {
-            let flushed = DurableReply::LogStarts(outcomes);
             effects.jobs.push(Job::FlushAndReply(FlushAndReplyJob {
                 reply_to,
-                reply: flushed,
+                reply: DurableReply::LogStarts(outcomes),
             }));
         }
     }

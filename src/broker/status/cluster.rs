@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::{ColdSort, GroupId, Monotonic, NodeId, PartitionIndex, TimestampMs};
 use corelog_cluster::{
-    MetadataImage, MoveReason, NodeRegistration, PartitionMove, PartitionRegistration, TopicImage,
-    is_internal,
+    MetadataImage, MoveReason, NodeRegistration, PartitionRegistration, TopicImage, is_internal,
 };
 
 use crate::api::Leadership;
@@ -95,23 +94,23 @@ impl ClusterStatus {
         group: GroupId,
         announced: &[OutOfSyncReplica],
     ) -> bool {
-        let is_same = |(old, new): (&OutOfSyncReplica, &OutOfSyncReplica)| {
-            old.node == new.node && old.has_lost_state == new.has_lost_state
-        };
-        let previous = self.out_of_sync(group).to_vec();
-        if previous.len() == announced.len() && previous.iter().zip(announced).all(is_same) {
+        let previous = self.out_of_sync(group);
+        let is_unchanged = previous.len() == announced.len()
+            && previous
+                .iter()
+                .zip(announced)
+                .all(|(old, new)| old.node == new.node && old.has_lost_state == new.has_lost_state);
+        if is_unchanged {
             return false;
         }
 
         // A replica that was already out of sync keeps the earlier of the two times.
-        let replicas = announced.iter().map(|new| {
-            let old = previous.iter().find(|old| old.node == new.node);
-            OutOfSyncReplica {
-                since: old.map_or(new.since, |old| old.since.min(new.since)),
-                ..*new
+        let mut replicas = announced.to_vec();
+        for replica in &mut replicas {
+            if let Some(old) = previous.iter().find(|old| old.node == replica.node) {
+                replica.since = replica.since.min(old.since);
             }
-        });
-        let replicas: Vec<OutOfSyncReplica> = replicas.collect();
+        }
 
         if replicas.is_empty() {
             self.out_of_sync.remove(&group);
@@ -153,10 +152,12 @@ impl ClusterStatus {
     /// Returns the time since which a node has been unreachable. Returns `None` if it is reachable
     /// or has no status yet.
     pub(crate) fn unreachable_since(&self, node: NodeId) -> Option<TimestampMs> {
-        let status = self.nodes.get(&node);
-        status
-            .filter(|status| !status.is_reachable)
-            .map(|status| status.since)
+        let status = self.nodes.get(&node)?;
+        if status.is_reachable {
+            None
+        } else {
+            Some(status.since)
+        }
     }
 
     /// Returns a partition's leader if both it and a majority of the replicas are reachable. A
@@ -166,12 +167,17 @@ impl ClusterStatus {
         leadership: Leadership,
         replica_nodes: &[NodeId],
     ) -> Option<NodeId> {
-        let is_reachable = |node: &&NodeId| self.unreachable_since(**node).is_none();
-        let reachable_count = replica_nodes.iter().filter(is_reachable).count();
-        let leader = leadership.leader.as_ref().filter(is_reachable);
-        leader
-            .copied()
-            .filter(|_| 2 * reachable_count > replica_nodes.len())
+        let leader = leadership.leader?;
+        if self.unreachable_since(leader).is_some() {
+            return None;
+        }
+
+        let reachable_count = replica_nodes
+            .iter()
+            .filter(|node| self.unreachable_since(**node).is_none())
+            .count();
+        let has_majority = 2 * reachable_count > replica_nodes.len();
+        if has_majority { Some(leader) } else { None }
     }
 
     /// Returns each unreachable node, with the time at which it became unreachable.
@@ -220,25 +226,31 @@ impl ClusterStatus {
         partition: &PartitionRegistration,
     ) -> bool {
         let target = partition.target();
-        let is_new = |lagging: &&OutOfSyncReplica| {
-            target.iter().any(|member| member.node == lagging.node)
-                && partition
-                    .replicas
-                    .iter()
-                    .all(|replica| replica.node != lagging.node)
-        };
         let new_count = self
             .out_of_sync(partition.group)
             .iter()
-            .filter(is_new)
+            .filter(|lagging| target.iter().any(|member| member.node == lagging.node))
+            .filter(|lagging| {
+                partition
+                    .replicas
+                    .iter()
+                    .all(|old| old.node != lagging.node)
+            })
             .count();
-        let voters_min = topic.settings().min_insync_replicas as usize;
-        let voters_min = voters_min.min(target.len()).max(target.len() / 2 + 1);
-        let restores_replicas =
-            |moving: &PartitionMove| moving.reason == MoveReason::MissingReplicas;
-        new_count > 0
-            && (partition.moving.as_deref().is_some_and(restores_replicas)
-                || target.len() - new_count < voters_min)
+        if new_count == 0 {
+            return false;
+        }
+
+        if let Some(moving) = &partition.moving
+            && moving.reason == MoveReason::MissingReplicas
+        {
+            return true;
+        }
+
+        let voter_count = target.len() - new_count;
+        let majority = target.len() / 2 + 1;
+        let min_isr = (topic.settings().min_insync_replicas as usize).min(target.len());
+        voter_count < majority || voter_count < min_isr
     }
 
     /// Computes the health of all nodes and partitions in `image`. `leadership` looks up a group's
@@ -309,17 +321,16 @@ impl ClusterStatus {
             });
         }
 
-        let nodes = image.nodes().map(|node| {
+        for node in image.nodes() {
             let status = self.nodes.get(&node.id);
-            NodeHealth {
+            health.nodes.push(NodeHealth {
                 node: node.clone(),
                 is_reachable: status.is_none_or(|status| status.is_reachable),
                 since: status.map(|status| status.since),
                 leader_count: leader_counts.get(&node.id).copied().unwrap_or(0),
                 replica_count: replica_counts.get(&node.id).copied().unwrap_or(0),
-            }
-        });
-        health.nodes = nodes.collect();
+            });
+        }
 
         health
     }

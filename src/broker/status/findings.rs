@@ -212,30 +212,30 @@ impl Findings {
             return Vec::new();
         }
 
+        let mut scopes = BTreeMap::new();
+        scopes.insert(FindingSubject::Cluster, FindingScope::Cluster);
+        scopes.insert(FindingSubject::Node, FindingScope::Node);
+
         let partitions = image.topics().flat_map(|topic| {
             let partitions = topic.partitions().iter();
             partitions.map(|partition| (partition.group, topic.name.as_str(), partition.index))
         });
-        let scopes: BTreeMap<FindingSubject, FindingScope> = partitions
-            .chain([(GroupId::METADATA, METADATA_TOPIC_NAME, PartitionIndex(0))])
-            .filter(|(group, ..)| subjects.contains(&FindingSubject::Group(*group)))
-            .map(|(group, topic, partition)| {
+        let metadata = (GroupId::METADATA, METADATA_TOPIC_NAME, PartitionIndex(0));
+        for (group, topic, partition) in partitions.chain([metadata]) {
+            let subject = FindingSubject::Group(group);
+            if subjects.contains(&subject) {
                 let topic = topic.to_owned();
-                (
-                    FindingSubject::Group(group),
-                    FindingScope::Partition { topic, partition },
-                )
-            })
-            .chain([
-                (FindingSubject::Cluster, FindingScope::Cluster),
-                (FindingSubject::Node, FindingScope::Node),
-            ])
-            .collect_tree();
+                scopes.insert(subject, FindingScope::Partition { topic, partition });
+            }
+        }
 
-        let reported = self.0.iter().filter_map(|((subject, kind), finding)| {
-            Some(finding.to_reported(*kind, node, scopes.get(subject)?.clone()))
-        });
-        reported.collect()
+        let mut reported = Vec::new();
+        for ((subject, kind), finding) in &self.0 {
+            if let Some(scope) = scopes.get(subject) {
+                reported.push(finding.to_reported(*kind, node, scope.clone()));
+            }
+        }
+        reported
     }
 }
 

@@ -48,9 +48,17 @@ impl LeaderCache {
         nodes: &[NodeId],
     ) -> impl Iterator<Item = (GroupId, Leadership)> {
         // A witness request without nodes is only a liveness probe, and must not scan all groups.
-        let groups = (!nodes.is_empty()).then_some(&self.by_group).into_iter();
-        let groups = groups.flatten().map(|(group, cached)| (*group, *cached));
-        groups.filter(|(_, cached)| cached.leader.is_some_and(|leader| nodes.contains(&leader)))
+        let scan_count = if nodes.is_empty() {
+            0
+        } else {
+            self.by_group.len()
+        };
+
+        self.by_group
+            .iter()
+            .take(scan_count)
+            .map(|(group, cached)| (*group, *cached))
+            .filter(|(_, cached)| cached.leader.is_some_and(|leader| nodes.contains(&leader)))
     }
 
     /// Returns the notifier of events that may change the routes for clients.
@@ -83,7 +91,8 @@ impl LeaderCache {
             self.client_waits.remove(&group);
         }
 
-        if self.by_group.insert(group, leadership) != Some(leadership) {
+        let previous = self.by_group.insert(group, leadership);
+        if previous != Some(leadership) {
             self.route_changes.notify();
         }
     }
@@ -98,11 +107,13 @@ impl LeaderCache {
     /// such call records `now`.
     pub(crate) fn awaited_since(&mut self, group: GroupId, now: Monotonic) -> Monotonic {
         let leader = self.get(group).leader;
-        let awaited = self.client_waits.entry(group).or_insert((leader, now));
-        if awaited.0 != leader {
-            *awaited = (leader, now);
+        let (awaited_leader, since) = self.client_waits.entry(group).or_insert((leader, now));
+        if *awaited_leader != leader {
+            *awaited_leader = leader;
+            *since = now;
         }
-        awaited.1
+
+        *since
     }
 
     /// Stores the leaders that another node has announced, unless their epochs are stale. Returns
@@ -161,8 +172,11 @@ impl LeaderCache {
         let mut lowered: IdMap<GroupId, NodeId> = IdMap::default();
         for (group, announced) in announcements {
             let cached = self.get(group);
-            if cached.leader.is_none() && announced.epoch < cached.epoch {
-                lowered.extend(announced.leader.map(|leader| (group, leader)));
+            if cached.leader.is_none()
+                && announced.epoch < cached.epoch
+                && let Some(leader) = announced.leader
+            {
+                lowered.insert(group, leader);
             }
         }
         if lowered.is_empty() {
@@ -170,7 +184,8 @@ impl LeaderCache {
         }
 
         for partition in image.topics().flat_map(|topic| topic.partitions()) {
-            if let ([only], None) = (&partition.replicas[..], &partition.moving)
+            if let [only] = &partition.replicas[..]
+                && partition.moving.is_none()
                 && lowered.get(&partition.group) == Some(&only.node)
             {
                 self.remove(partition.group);
@@ -182,8 +197,9 @@ impl LeaderCache {
     /// trusted with this, because other nodes may merely be cut off.
     pub(crate) fn apply_resignations(&mut self, from: NodeId, groups: &[GroupId]) {
         for group in groups {
-            let cached = self.by_group.get_mut(group);
-            if let Some(cached) = cached.filter(|cached| cached.leader == Some(from)) {
+            if let Some(cached) = self.by_group.get_mut(group)
+                && cached.leader == Some(from)
+            {
                 cached.leader = None;
                 self.route_changes.notify();
             }

@@ -118,8 +118,10 @@ impl OwnerStatus {
             return;
         };
 
-        let earlier = self.undisputed.take();
-        let span = earlier.map_or(Duration::ZERO, |(_, span)| span + options.owner_interval());
+        let span = match &self.undisputed {
+            Some((_, span)) => *span + options.owner_interval(),
+            None => Duration::ZERO,
+        };
         self.undisputed = Some((location, span));
 
         if span >= options.owner_probation() {
@@ -140,7 +142,9 @@ impl OwnerStatus {
                 self.set_error(OwnerTask::CheckTokens, Some(error.clone()));
                 match self.ownership {
                     disputed @ Ownership::Disputed { .. } => disputed,
-                    _ => Ownership::Unchecked,
+                    Ownership::Unchecked | Ownership::Probation | Ownership::Owner => {
+                        Ownership::Unchecked
+                    }
                 }
             }
         };

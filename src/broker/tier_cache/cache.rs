@@ -144,7 +144,9 @@ impl TierCache {
                         range: Rc::clone(&ready.range),
                     }
                 }
-                _ => CacheRead::Downloading,
+                EntryState::Locating | EntryState::Queued { .. } | EntryState::Downloading => {
+                    CacheRead::Downloading
+                }
             };
 
             if entry.purpose == DownloadPurpose::Sequential {
@@ -180,13 +182,16 @@ impl TierCache {
         now: Monotonic,
     ) -> Option<DownloadPlan> {
         let source = download.source;
+        // The entry may have been removed, or may belong to a later download by now.
         self.entry_of(download)?;
         let mut entry = self.entries.remove(&(source, download.offset))?;
 
         let spare_bytes = self.spare_bytes_per_reader(now);
         let bytes_max = match entry.purpose {
             DownloadPurpose::Seek => 0,
-            _ => self.range_bytes_max.min(spare_bytes),
+            DownloadPurpose::Sequential | DownloadPurpose::ReadAhead { .. } => {
+                self.range_bytes_max.min(spare_bytes)
+            }
         };
         let bounds = self.uncovered_around(download, row_offsets);
         let (offsets, blocks) = select_blocks(blocks, download.offset, bounds, bytes_max);
@@ -214,6 +219,7 @@ impl TierCache {
         } = entry.purpose
         {
             reader_offset = offset;
+            // Read-ahead never waits for memory, and never overtakes a download that does.
             if bytes > spare_bytes || !self.queue.is_empty() {
                 return None;
             }
@@ -281,7 +287,8 @@ impl TierCache {
         self.entries.retain(|(source, _), entry| {
             let is_readable = topic_start(*source).is_some_and(|start| start < entry.end);
             // A running download uses its memory until it ends.
-            matches!(entry.state, EntryState::Downloading) || is_readable && !entry.is_expired(now)
+            let is_running = matches!(entry.state, EntryState::Downloading);
+            is_running || (is_readable && !entry.is_expired(now))
         });
 
         let mut queue = std::mem::take(&mut self.queue);
@@ -301,14 +308,23 @@ impl TierCache {
         source: CacheSource,
         offset: Offset,
     ) -> Option<(EntryKey, &mut CacheEntry)> {
-        let (key, entry) = self.entries.range_mut(..=(source, offset)).next_back()?;
-        (key.0 == source && offset < entry.end).then_some((*key, entry))
+        let (&key, entry) = self.entries.range_mut(..=(source, offset)).next_back()?;
+        let (entry_source, _) = key;
+        if entry_source != source || offset >= entry.end {
+            return None;
+        }
+
+        Some((key, entry))
     }
 
     /// Returns the entry that a download fills, unless it was removed.
     fn entry_of(&mut self, download: Download) -> Option<&mut CacheEntry> {
         let (_, entry) = self.entry_at(download.source, download.offset)?;
-        (entry.download_id == download.id).then_some(entry)
+        if entry.download_id == download.id {
+            Some(entry)
+        } else {
+            None
+        }
     }
 
     /// Returns the entry that has `offset`, or removes it if it has expired.
@@ -383,20 +399,19 @@ impl TierCache {
         let reader_offset = offsets.start;
         let mut offset = reader_offset;
         for _ in 0..=READ_AHEAD_RANGES_MAX {
-            match self.entry_at(source, offset) {
-                Some((
-                    _,
-                    CacheEntry {
-                        state: EntryState::Downloading | EntryState::Ready(_),
-                        end,
-                        ..
-                    },
-                )) => offset = *end,
-                None if reader_offset < offset && offset < offsets.end => {
+            let Some((_, entry)) = self.entry_at(source, offset) else {
+                if reader_offset < offset && offset < offsets.end {
                     let purpose = DownloadPurpose::ReadAhead { reader_offset };
-                    return self.request(source, offset..offsets.end, purpose);
+                    self.request(source, offset..offsets.end, purpose);
                 }
-                _ => return,
+                return;
+            };
+
+            match entry.state {
+                EntryState::Downloading | EntryState::Ready(_) => offset = entry.end,
+                EntryState::Locating | EntryState::Queued { .. } | EntryState::Failed { .. } => {
+                    return;
+                }
             }
         }
     }
@@ -423,29 +438,29 @@ impl TierCache {
     /// download has planned.
     fn uncovered_around(&self, download: Download, row_offsets: Range<Offset>) -> Range<Offset> {
         let Download { source, offset, .. } = download;
-        let Range { start, end } = row_offsets;
-        let end = end.min(download.local_start);
+        let mut start = row_offsets.start;
+        let mut end = row_offsets.end.min(download.local_start);
 
         let is_planned =
             |(_, entry): &(&EntryKey, &CacheEntry)| !matches!(entry.state, EntryState::Locating);
-        let before = self
-            .entries
-            .range((source, Offset(0))..(source, offset))
-            .rfind(is_planned);
-        let after = self
-            .entries
-            .range((source, offset)..(source, end))
-            .find(is_planned);
-        before.map_or(start, |(_, entry)| entry.end.max(start))..after.map_or(end, |(key, _)| key.1)
+        let mut before = self.entries.range((source, Offset(0))..(source, offset));
+        if let Some((_, previous)) = before.rfind(is_planned) {
+            start = start.max(previous.end);
+        }
+
+        let mut after = self.entries.range((source, offset)..(source, end));
+        if let Some((&(_, next_start), _)) = after.find(is_planned) {
+            end = next_start;
+        }
+
+        start..end
     }
 
     /// Gives memory to the queued downloads, in their order, as far as it is available.
     fn start_queued(&mut self, now: Monotonic) {
         while let Some(&download) = self.queue.front() {
-            if let Some(&mut CacheEntry {
-                state: EntryState::Queued { bytes, .. },
-                ..
-            }) = self.entry_of(download)
+            if let Some(entry) = self.entry_of(download)
+                && let EntryState::Queued { bytes, .. } = entry.state
             {
                 let Some(memory) = self.reserve(bytes, now) else {
                     return;
@@ -455,9 +470,8 @@ impl TierCache {
                     .entry_of(download)
                     .expect("only ready entries are evicted");
                 entry.memory = Some(memory);
-                if let EntryState::Queued { start, .. } =
-                    std::mem::replace(&mut entry.state, EntryState::Downloading)
-                {
+                let previous = std::mem::replace(&mut entry.state, EntryState::Downloading);
+                if let EntryState::Queued { start, .. } = previous {
                     _ = start.send(());
                 }
             }
@@ -466,28 +480,39 @@ impl TierCache {
         }
     }
 
-    /// Takes memory, and evicts for it the ranges whose protection has ended first. If a fetch
-    /// waits for memory, read-ahead is evicted too, the most recently requested first.
+    /// Takes memory, and evicts ranges for it as far as necessary.
     fn reserve(&mut self, bytes: u64, now: Monotonic) -> Option<Credit> {
         while self.memory.free() < bytes {
-            let ready = self
-                .entries
-                .iter()
-                .filter_map(|(key, entry)| match &entry.state {
-                    EntryState::Ready(ready) => Some((*key, entry, ready.safe_until)),
-                    _ => None,
-                });
-            let unprotected = ready
-                .clone()
-                .filter(|(_, _, safe_until)| *safe_until <= now);
-            let read_ahead =
-                ready.filter(|(_, entry, _)| !entry.has_reader() && !self.queue.is_empty());
-            let (key, ..) = unprotected
-                .min_by_key(|(_, _, safe_until)| *safe_until)
-                .or_else(|| read_ahead.max_by_key(|(_, entry, _)| entry.download_id))?;
+            let key = self.next_to_evict(now)?;
             self.entries.remove(&key);
         }
+
         self.memory.try_take(bytes)
+    }
+
+    /// Returns the range whose protection has ended first. If there is none and a fetch waits for
+    /// memory, returns the most recently requested read-ahead.
+    fn next_to_evict(&self, now: Monotonic) -> Option<EntryKey> {
+        let ready = self
+            .entries
+            .iter()
+            .filter_map(|(key, entry)| match &entry.state {
+                EntryState::Ready(ready) => Some((*key, entry, ready.safe_until)),
+                _ => None,
+            });
+
+        let (key, _, safe_until) = ready.clone().min_by_key(|(_, _, safe_until)| *safe_until)?;
+        if safe_until <= now {
+            return Some(key);
+        }
+        if self.queue.is_empty() {
+            return None;
+        }
+
+        let (key, ..) = ready
+            .filter(|(_, entry, _)| !entry.has_reader())
+            .max_by_key(|(_, entry, _)| entry.download_id)?;
+        Some(key)
     }
 }
 
@@ -505,11 +530,11 @@ fn select_blocks(
         return (offset..bounds.end, blocks);
     };
 
-    let fits = |block: &DataBlock| block.positions().end - first.position <= bytes_max;
-    let count = blocks.partition_point(fits).max(1);
+    let count = blocks
+        .partition_point(|block| block.positions().end - first.position <= bytes_max)
+        .max(1);
+
+    let start = first.start.clamp(bounds.start, offset);
     let end = blocks[count - 1].end.min(bounds.end);
-    (
-        first.start.clamp(bounds.start, offset)..end,
-        &blocks[..count],
-    )
+    (start..end, &blocks[..count])
 }

@@ -110,7 +110,7 @@ impl CacheEntry {
             } => {
                 *expires_at = (now + OUTAGE_REPORT_TIME).min(*expires_at);
             }
-            _ => {}
+            EntryState::Locating | EntryState::Downloading | EntryState::Failed { .. } => {}
         }
 
         if is_sequential {

@@ -72,18 +72,18 @@ impl<T> IdTable<T> {
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&T> {
-        let entry = self.slots.get(self.checked_slot_index(id)?)?.as_ref();
-        entry
-            .filter(|(stored_id, _)| *stored_id == id)
-            .map(|(_, value)| value)
+        match self.slots.get(self.checked_slot_index(id)?)? {
+            Some((stored_id, value)) if *stored_id == id => Some(value),
+            _ => None,
+        }
     }
 
     pub(crate) fn get_mut(&mut self, id: u64) -> Option<&mut T> {
         let index = self.checked_slot_index(id)?;
-        let entry = self.slots.get_mut(index)?.as_mut();
-        entry
-            .filter(|(stored_id, _)| *stored_id == id)
-            .map(|(_, value)| value)
+        match self.slots.get_mut(index)? {
+            Some((stored_id, value)) if *stored_id == id => Some(value),
+            _ => None,
+        }
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
@@ -96,7 +96,11 @@ impl<T> IdTable<T> {
 
     /// Returns the index of the slot for `id`, or `None` before the first insertion.
     fn checked_slot_index(&self, id: u64) -> Option<usize> {
-        (!self.slots.is_empty()).then(|| self.slot_index(id))
+        if self.slots.is_empty() {
+            None
+        } else {
+            Some(self.slot_index(id))
+        }
     }
 
     /// Returns all ids and values, in no particular order.

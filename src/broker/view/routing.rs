@@ -14,23 +14,26 @@ use crate::view::View;
 /// Returns this node's view of `nodes`, which the requester can't reach. It excludes other
 /// witnesses' reports, so that stale information can't circulate.
 pub(crate) fn build_witness_report(view: &View<'_>, nodes: &[NodeId]) -> WitnessReport {
-    let reachable = nodes.iter().copied().filter(|node| view.can_reach(*node));
-    let reachable: Vec<NodeId> = reachable.collect();
-    let led_groups = view
-        .leaders
-        .groups_led_by(&reachable)
-        .map(|(group, leadership)| {
-            let out_of_sync = view.status.out_of_sync(group).iter();
-            WitnessedGroup {
-                group,
-                leadership,
-                out_of_sync: out_of_sync.map(|replica| replica.node).collect(),
-            }
+    let reachable_nodes: Vec<NodeId> = nodes
+        .iter()
+        .copied()
+        .filter(|node| view.can_reach(*node))
+        .collect();
+
+    let mut led_groups = Vec::new();
+    for (group, leadership) in view.leaders.groups_led_by(&reachable_nodes) {
+        let out_of_sync = view.status.out_of_sync(group);
+        led_groups.push(WitnessedGroup {
+            group,
+            leadership,
+            out_of_sync: out_of_sync.iter().map(|replica| replica.node).collect(),
         });
+    }
+
     let last = view.consensus.last_entry(GroupId::METADATA);
     WitnessReport {
-        led_groups: led_groups.collect(),
-        reachable_nodes: reachable,
+        led_groups,
+        reachable_nodes,
         metadata_end: last.map_or(-1, |(_, index)| i64::try_from(index.0 + 1).unwrap_or(-1)),
     }
 }
@@ -47,7 +50,12 @@ fn newer_witness_report<'v>(view: &View<'v>, group: GroupId) -> Option<&'v Witne
     let local = view.leadership(group);
     let has_reachable_leader = local.leader.is_some_and(|node| view.can_reach(node));
     let epoch = report.leadership.epoch;
-    (epoch > local.epoch || epoch == local.epoch && !has_reachable_leader).then_some(report)
+
+    if epoch > local.epoch || (epoch == local.epoch && !has_reachable_leader) {
+        Some(report)
+    } else {
+        None
+    }
 }
 
 /// Returns the leader to which clients are directed, taking the witnesses' reports into account.
@@ -80,22 +88,17 @@ pub(crate) fn partition_route(view: &View<'_>, key: PartitionKey) -> PartitionRo
     (route.offline, route.out_of_sync) = missing.partition(|node| !is_up(view, *node));
     route.leadership = advertised_leadership(view, group);
 
-    match newer_witness_report(view, group) {
-        Some(report) => {
-            route.out_of_sync.clone_from(&report.out_of_sync);
-            // This node can't reach that leader, so a local replica receives no records.
-            route.out_of_sync.push(view.node);
-        }
-        None => {
-            if route.leadership.leader != Some(view.node) {
-                // A replica that this node can't reach may still follow its leader. So only the
-                // leader's announcement counts.
-                let announced = view.status.out_of_sync(group);
-                let is_announced =
-                    |node: &NodeId| announced.iter().any(|replica| replica.node == *node);
-                route.out_of_sync.retain(is_announced);
-            }
-        }
+    if let Some(report) = newer_witness_report(view, group) {
+        route.out_of_sync.clone_from(&report.out_of_sync);
+        // This node can't reach that leader, so a local replica receives no records.
+        route.out_of_sync.push(view.node);
+    } else if route.leadership.leader != Some(view.node) {
+        // A replica that this node can't reach may still follow its leader. So only the
+        // leader's announcement counts.
+        let announced = view.status.out_of_sync(group);
+        route
+            .out_of_sync
+            .retain(|node| announced.iter().any(|replica| replica.node == *node));
     }
 
     route.out_of_sync.extend(&route.offline);
@@ -107,10 +110,20 @@ pub(crate) fn partition_route(view: &View<'_>, key: PartitionKey) -> PartitionRo
 pub(crate) fn electable_group(view: &View<'_>, key: PartitionKey) -> Option<GroupId> {
     let partition = view.image.topic(key.topic)?.partition(key.partition)?;
     let replicas = &partition.replicas;
-    let reachable = replicas
+    if replicas.len() <= 1 {
+        return None;
+    }
+
+    let reachable_count = replicas
         .iter()
-        .filter(|replica| view.can_reach(replica.node));
-    (replicas.len() > 1 && 2 * reachable.count() > replicas.len()).then_some(partition.group)
+        .filter(|replica| view.can_reach(replica.node))
+        .count();
+    let has_majority = 2 * reachable_count > replicas.len();
+    if has_majority {
+        Some(partition.group)
+    } else {
+        None
+    }
 }
 
 /// Returns the node to which admin clients should send changes. This is the local node, which
@@ -126,7 +139,11 @@ pub(crate) fn advertised_controller(view: &View<'_>) -> NodeId {
 /// controller quorum or the active controller.
 pub(crate) fn is_cut_off(view: &View<'_>) -> bool {
     let voters = view.image.voters();
-    let unreachable = voters.iter().filter(|voter| !view.can_reach(voter.node));
-    let unreachable = unreachable.count();
-    unreachable > 0 && 2 * unreachable >= voters.len() || advertised_controller(view) != view.node
+    let unreachable_count = voters
+        .iter()
+        .filter(|voter| !view.can_reach(voter.node))
+        .count();
+    let lacks_majority = unreachable_count > 0 && 2 * unreachable_count >= voters.len();
+
+    lacks_majority || advertised_controller(view) != view.node
 }

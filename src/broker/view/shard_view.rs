@@ -88,25 +88,24 @@ impl View<'_> {
     /// metadata.
     pub(crate) fn group_of(&self, key: PartitionKey) -> Result<GroupId> {
         let topic = self.image.topic(key.topic).ok_or(Error::UnknownTopicId)?;
-        let partition = topic.partition(key.partition);
-        partition
-            .map(|partition| partition.group)
-            .ok_or(Error::UnknownPartition)
+        let partition = topic
+            .partition(key.partition)
+            .ok_or(Error::UnknownPartition)?;
+        Ok(partition.group)
     }
 
     /// Returns the name of a group's partition as `topic-index`, for log lines.
     pub(crate) fn label(&self, group: GroupId) -> String {
-        let key = self
-            .replicas
-            .get(&group)
-            .map(|replica| replica.assignment.key);
-        match key {
+        if let Some(replica) = self.replicas.get(&group) {
+            return partition_label(self.image, replica.assignment.key);
+        }
+        if group == GroupId::METADATA {
+            return "metadata".to_owned();
+        }
+
+        match self.key_in_image(group) {
             Some(key) => partition_label(self.image, key),
-            None if group == GroupId::METADATA => "metadata".to_owned(),
-            None => self.key_in_image(group).map_or_else(
-                || "deleted".to_owned(),
-                |key| partition_label(self.image, key),
-            ),
+            None => "deleted".to_owned(),
         }
     }
 
@@ -139,10 +138,11 @@ impl View<'_> {
         if self.status.is_all_in_sync() {
             return Vec::new();
         }
-        let placement = self.replica_nodes(key);
-        placement.map_or_else(Vec::new, |(group, nodes)| {
-            self.status.missing_replicas(group, &nodes)
-        })
+
+        let Some((group, nodes)) = self.replica_nodes(key) else {
+            return Vec::new();
+        };
+        self.status.missing_replicas(group, &nodes)
     }
 
     /// Returns a partition's Raft group and the nodes of its replicas.
