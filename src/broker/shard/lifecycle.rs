@@ -281,6 +281,7 @@ impl Shard {
                     partition: *partition,
                 };
                 let group = self.view().group_of(key).into_iter().collect();
+
                 self.stop_moved_replicas(group, effects);
                 self.start_partition(key, starting, effects);
                 self.apply_reassignment(*topic, *partition, effects);
@@ -293,6 +294,7 @@ impl Shard {
                     };
                     self.stop_replica(*group, key, &Error::UnknownPartition, effects);
                 }
+
                 self.forget_deleted_groups(groups, effects);
             }
             MetadataChange::TopicConfigured { topic } => {

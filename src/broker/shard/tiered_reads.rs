@@ -73,6 +73,7 @@ impl Shard {
                 if options.isolation == Isolation::Committed && !batches.is_empty() {
                     fetched.aborted = range.aborted_within(&(item.offset..next));
                 }
+
                 fetched.batches = batches;
                 fetched.has_more = next < fetched.read_end(options.isolation);
                 fetched.location = RecordLocation::Bucket;
@@ -83,6 +84,7 @@ impl Shard {
                     ..*item
                 };
                 let mut read = self.reader(group)?.fetch(&item, options)?;
+
                 if let PartitionRead::Done(Ok(local))
                 | PartitionRead::NeedsDisk { fetched: local, .. }
                 | PartitionRead::NeedsAborted { fetched: local, .. } = &mut read
