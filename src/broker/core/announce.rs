@@ -35,6 +35,7 @@ pub(super) fn announce_new_leaders(core: &Core, leaders: &[(GroupId, Leadership)
     if others.is_empty() {
         return;
     }
+
     let updates: Vec<LeaderAnnouncement> = leaders
         .iter()
         .filter(|(_, leadership)| leadership.leader == Some(core.node))
@@ -46,6 +47,7 @@ pub(super) fn announce_new_leaders(core: &Core, leaders: &[(GroupId, Leadership)
     if updates.is_empty() {
         return;
     }
+
     announce_leaders_with_isr(core, updates, &others);
 }
 
@@ -96,6 +98,7 @@ fn announce_leaders_with_isr(core: &Core, leaders: Vec<LeaderAnnouncement>, node
             .map(|group| (group, view.status.out_of_sync(group).to_vec()))
             .collect()
     });
+
     core.post_to_other_cores(|| MeshMessage::Isr(core.node, isr.clone()));
     broadcast(core, &Frame::Leaders(leaders), nodes);
     broadcast(core, &Frame::Isr(isr), nodes);

@@ -24,11 +24,14 @@ fn a_leader_that_the_replica_never_followed_is_forgotten_with_its_node() {
         };
         let frame = Frame::Leaders(vec![LeaderAnnouncement { group, leadership }]);
         let announce = || inbox::handle_peer_frame(core, node, frame.encode().concat().into());
+
         announce();
         assert_eq!(leader(), Some(node));
+
         inbox::handle_reachability_change(core, node, false);
         inbox::handle_reachability_change(core, node, true);
         assert_eq!(leader(), None, "the node may be back without its state");
+
         announce();
         assert_eq!(leader(), Some(node));
     });
@@ -41,8 +44,10 @@ fn a_sole_replica_is_named_again_once_a_diverged_node_has_a_new_directory() {
         let core = &bench.core;
         let group = spec.group;
         let leader = || core.view(|view| view.leadership(group).leader);
+
         core.rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(leader(), Some(core.node));
+
         let diverged = NodeId(2);
         let leadership = Leadership {
             leader: Some(diverged),
@@ -52,6 +57,7 @@ fn a_sole_replica_is_named_again_once_a_diverged_node_has_a_new_directory() {
         inbox::handle_peer_frame(core, diverged, frame.encode().concat().into());
         inbox::handle_reachability_change(core, diverged, false);
         assert_eq!(leader(), None);
+
         inbox::handle_replaced_directory(core, diverged);
         assert_eq!(leader(), Some(core.node));
     });

@@ -54,10 +54,12 @@ pub(super) async fn write_periodically(core: Rc<Core>) {
     let path = core.shard.with(|shard| shard.env().dir.join(FILE_NAME));
     let mut interval = WRITE_INTERVAL_MIN;
     let mut was_failing = false;
+
     // Keep this write out of the start's disk traffic, unless no time is stored yet.
     if read(&core.rt, &path).await.is_ok() {
         core.rt.sleep(interval).await;
     }
+
     while !core.is_shutting_down() {
         let stored = core
             .shard
@@ -70,6 +72,7 @@ pub(super) async fn write_periodically(core: Rc<Core>) {
             tracing::warn!("the next start may misjudge the host's clock: write {path}: {error}");
         }
         was_failing = written.is_err();
+
         interval = WRITE_INTERVAL_MAX.min(2 * interval);
         core.rt.sleep(interval).await;
     }
@@ -118,6 +121,7 @@ mod tests {
         };
         let bytes = encode(stored);
         assert_eq!(decode(&bytes), Some(stored));
+
         for position in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[position] ^= 1;

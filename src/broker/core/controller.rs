@@ -49,10 +49,12 @@ pub(crate) async fn send_admin_request(
 ) -> Result<AdminReply> {
     let mut deadline = core.rt.now() + wait_max;
     let content = request.without_envelope();
+
     // Note which parts are not in effect yet. If a retry finds one of them done, such as a topic
     // that exists, that counts as the success of the first attempt.
     let open_parts = core.view(|view| retry::parts_to_do(content, view.image));
     let mut may_have_applied = false;
+
     loop {
         let time_left = deadline.since(core.rt.now());
         let reply = match remote_controller(core) {
@@ -65,6 +67,7 @@ pub(crate) async fn send_admin_request(
                 }
             }
         };
+
         // Another node may become the controller soon. If a response was lost, the next controller
         // has the outcome of that attempt.
         let is_retriable = match reply {
@@ -78,6 +81,7 @@ pub(crate) async fn send_admin_request(
             }
             _ => false,
         };
+
         let has_peers = core.view(|view| view.has_peers());
         if !is_retriable || !has_peers || core.is_shutting_down() || core.rt.now() >= deadline {
             let reinterpret = |reply| {
@@ -92,6 +96,7 @@ pub(crate) async fn send_admin_request(
                 reply => reply,
             };
         }
+
         core.rt.sleep(RETRY_INTERVAL).await;
     }
 }
@@ -122,6 +127,7 @@ async fn forward_admin_request(
             ),
         }));
     }
+
     let call = peers::call_node(core, node, METADATA_CORE, request, wait_max);
     match call.await {
         Ok(PeerResponse::Admin { applied, reply }) => {
@@ -148,9 +154,11 @@ async fn authorize_for_old_controller(
     if !is_below_level || !matches!(request, AdminRequest::Envelope(..)) {
         return Ok(request);
     }
+
     if !catch_up_metadata(core).await {
         return Err(Error::NotController { leader: None });
     }
+
     let verdicts = core.view(|view| request.authorize(view.image));
     verdicts.into_iter().collect::<Result<()>>()?;
     Ok(request.without_envelope().clone())
@@ -165,6 +173,7 @@ pub(crate) async fn describe_quorum(core: &Rc<Core>) -> Result<QuorumStatus> {
             _ => unreachable!("a quorum request gets a quorum reply"),
         };
     };
+
     let call = peers::call_node(
         core,
         node,

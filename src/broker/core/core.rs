@@ -180,11 +180,13 @@ impl Core {
             return receiver;
         };
         self.post(to, MeshMessage::Request { slot, request });
+
         // Replies return the credits, but a reply may wait long for a commit. A probe frees the
         // credits of all requests that the other core has received.
         if self.channel_credits[usize::from(to.0)].free() == 0 {
             self.post(to, MeshMessage::CreditProbe { slot });
         }
+
         receiver
     }
 
@@ -266,11 +268,13 @@ impl Core {
             }
             return;
         }
+
         if to.core != self.rt.core() {
             let slot = to.slot;
             self.post(to.core, MeshMessage::Reply { slot, reply });
             return;
         }
+
         if let Some(sender) = self.pending.with(|pending| pending.take(to.slot)) {
             // The send fails if the requester has stopped waiting.
             drop(sender.send(reply));

@@ -67,10 +67,13 @@ fn a_node_that_starts_does_not_report_that_it_has_nothing() {
                 _ => panic!("the core must reply"),
             }
         };
+
         assert_eq!(has_replica(GroupId(100)).await, Err(Error::TimedOut));
+
         let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
         assert_eq!(has_replica(group).await, Ok(true));
         assert_eq!(has_replica(GroupId(102)).await, Ok(false));
+
         // This group belongs to another core, now that the node has more cores than before.
         assert_eq!(has_replica(GroupId(101)).await, Err(Error::TimedOut));
     });
@@ -91,6 +94,7 @@ fn a_node_that_was_alone_and_has_peers_now_ends_without_its_metadata() {
             let _ = shard
                 .image_mut()
                 .apply(&MetadataRecord::Learners(vec![member(2)]));
+
             let mut effects = Effects::default();
             shard.fail_replica(GroupId::METADATA, "a disk", &mut effects);
             assert!(effects.fatal_error.is_some());
@@ -114,6 +118,7 @@ fn markers_are_sent_to_all_nodes_at_once_and_for_seconds_only() {
                 },
                 epoch_rule: MarkerEpochRule::AtLeast,
             });
+
         let started = bench.core.rt.now();
         let outcomes = write_markers(&bench.core, parts.collect()).await;
         assert_eq!(outcomes, [Err(Error::TimedOut), Err(Error::TimedOut)]);
@@ -143,11 +148,13 @@ fn a_node_that_stops_takes_no_partition_for_deleted() {
             coordinator_epoch: 1,
             mark,
         };
+
         let core = bench.core.clone();
         bench.core.rt.spawn(async move {
             core.rt.sleep(Duration::from_secs(1)).await;
             core.gate.close().await;
         });
+
         assert!(
             markers::resolve_partitions(&bench.core, &job)
                 .await
@@ -161,6 +168,7 @@ fn a_request_that_waits_for_a_flush_fails_when_the_node_stops() {
     check(1, |bench| async move {
         let core = &bench.core;
         core.gate.close().await;
+
         let (to, receiver) = core.open_slot();
         let flushed = DurableReply::LogStarts(vec![Ok(Offset(3))]);
         core.run(|_, effects| {
@@ -169,6 +177,7 @@ fn a_request_that_waits_for_a_flush_fails_when_the_node_stops() {
                 reply: flushed,
             }))
         });
+
         let reply = core.wait_for_reply(receiver, SHORT).await;
         assert!(matches!(reply, Ok(ShardReply::Trim(starts)) if starts == [Err(Error::Stopping)]));
     });
@@ -187,11 +196,13 @@ fn a_coordinator_that_nobody_follows_serves_nothing_from_memory() {
             ConsensusInput::Create { spec, restored },
             &mut Vec::new(),
         );
+
         let broker = Broker(bench.core.clone());
         let list = async || {
             let request = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
             broker.call_coordinator_at(key, request, SHORT).await
         };
+
         let mut is_served = false;
         for _ in 0..1_000 {
             bench.step_peer(&mut peer);
@@ -199,9 +210,11 @@ fn a_coordinator_that_nobody_follows_serves_nothing_from_memory() {
             is_served |= list().await.is_ok();
         }
         assert!(is_served && list().await.is_ok());
+
         bench.core.rt.sleep(Duration::from_millis(450)).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
         assert_eq!(list().await, Err(CoordinatorError::TimedOut));
+
         // The reply is held back until this leader steps down.
         let request = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
         let outcome = broker.call_coordinator_at(key, request, Duration::from_secs(2));
@@ -234,6 +247,7 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
             ConsensusInput::Create { spec, restored },
             &mut Vec::new(),
         );
+
         let broker = Broker(bench.core.clone());
         let read = async || {
             let request = FetchRequest {
@@ -251,6 +265,7 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
             };
             broker.fetch(request).await.remove(0).map(drop)
         };
+
         for _ in 0..1_000 {
             bench.step_peer(&mut peer);
             bench.core.rt.sleep(SHORT).await;
@@ -260,6 +275,7 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
             matches!(outcome, Err(Error::OffsetOutOfRange { .. })),
             "{outcome:?}"
         );
+
         let group = bench.core.view(|view| view.group_of(key)).unwrap();
         let transfer = successor.map(|to| ConsensusInput::TransferLeadership { group, to });
         bench
@@ -267,6 +283,7 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
             .run(|_, effects| effects.consensus_inputs.extend(transfer));
         bench.core.rt.sleep(silence).await;
         assert_eq!(broker.leadership(key).leader, Some(NodeId(1)));
+
         let outcome = read().await;
         assert!(
             matches!(outcome, Err(Error::NotLeader { leader: None, .. })),
@@ -288,6 +305,7 @@ fn a_lost_read_of_a_share_groups_position_fails_early() {
             ..NodeRegistration::default()
         };
         bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
+
         let request = CoordinatorRequest::Share(shares::ShareStateRequest::NextOffset(
             shares::NextOffsetParams {
                 key: shares::SharePartitionKey {
@@ -304,6 +322,7 @@ fn a_lost_read_of_a_share_groups_position_fails_early() {
         let outcome = broker
             .call_coordinator_at(partition, request, wait_max)
             .await;
+
         assert_eq!(outcome, Err(CoordinatorError::NotCoordinator));
         assert_eq!(bench.called_nodes(), [NodeId(2)]);
         assert!(bench.core.rt.now().since(started) < Duration::from_secs(5));
@@ -323,6 +342,7 @@ fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
             ..NodeRegistration::default()
         };
         bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
+
         let peer = |node: i32| {
             let mut peer = Consensus::new(2, NodeId(node));
             let restored = RestoredRaftState::default();
@@ -341,10 +361,12 @@ fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
         let mut second = peer(2);
         let mut third = peer(3);
         let behind = || core.view(|view| view.status.out_of_sync(group).to_vec());
+
         for _ in 0..3_000 {
             bench.step_peers([(NodeId(2), &mut second), (NodeId(3), &mut third)]);
             core.rt.sleep(SHORT).await;
         }
+
         for is_corrupt in [false, true] {
             core.run(|_, effects| {
                 effects
@@ -355,6 +377,7 @@ fn silent_replicas_soon_leave_the_isr_if_one_is_corrupt() {
                 bench.step_peer(&mut second);
                 core.rt.sleep(SHORT).await;
             }
+
             let is_behind = behind().iter().any(|replica| replica.node == NodeId(3));
             assert_eq!(is_behind, is_corrupt);
         }
@@ -370,6 +393,7 @@ fn replicas_that_are_being_added_hold_up_no_coordinator() {
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         bench.core.rt.sleep(Duration::from_secs(2)).await;
         assert_eq!(member_count(&bench, group), 3);
+
         let request = CoordinatorRequest::Group(groups::GroupRequest::List(Default::default()));
         let broker = Broker(bench.core.clone());
         assert!(
@@ -388,6 +412,7 @@ fn replicas_that_are_being_added_hold_up_no_producer() {
         let (key, GroupSpec { group, .. }) = bench.create_single_replica("t");
         bench.core.rt.sleep(Duration::from_secs(1)).await;
         produce_with_acks_all(&bench, key).await;
+
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         bench.core.rt.sleep(Duration::from_secs(2)).await;
         assert_eq!(member_count(&bench, group), 3);
@@ -400,6 +425,7 @@ async fn produce_with_acks_all(bench: &CoreFixture, key: PartitionKey) {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(TimestampMs(1), None, None, &[]).unwrap();
     let batch = builder.finish();
+
     let part = ProducePart {
         key,
         verified: TransactionVerification::Unverified,
@@ -411,6 +437,7 @@ async fn produce_with_acks_all(bench: &CoreFixture, key: PartitionKey) {
         timeout: Duration::from_secs(1),
         parts: vec![part],
     };
+
     let submitted = Broker(bench.core.clone()).submit_produce(request).await;
     let outcomes = submitted.outcomes().await;
     assert!(outcomes[0].is_ok(), "{outcomes:?}");
@@ -430,9 +457,11 @@ fn a_replica_that_comes_back_takes_entries_though_the_one_before_had_failed() {
         let core = &bench.core;
         core.shard
             .with(|shard| shard.conditions_mut().apply(group, ConditionEvent::Failed));
+
         bench.publish_metadata([UpdateContent::Records(vec![moved_to([4, 2, 3])])]);
         core.rt.sleep(Duration::from_secs(1)).await;
         assert!(!core.view(|view| view.replicas.contains_key(&group)));
+
         bench.publish_metadata([UpdateContent::Records(vec![moved_to([11, 2, 3])])]);
         core.rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(
@@ -454,11 +483,13 @@ fn a_replica_that_comes_back_is_left_alone_by_the_one_that_was_to_install_snapsh
         let core = &bench.core;
         install_snapshot(core, group, 0, StateLoss::Nothing);
         core.rt.sleep(Duration::from_millis(500)).await;
+
         for members in [[4, 2, 3], [11, 2, 3]] {
             bench.publish_metadata([UpdateContent::Records(vec![moved_to(members)])]);
             core.rt.sleep(Duration::from_secs(1)).await;
         }
         core.rt.sleep(Duration::from_secs(10)).await;
+
         assert_eq!(
             core.view(|view| view.replicas[&group].assignment.replica_id),
             11
@@ -474,6 +505,7 @@ fn a_move_is_learned_from_a_snapshot_of_the_metadata_too() {
         let mut later = MetadataImage::default();
         let _ = later.apply(&bench.core.view(|view| view.image.snapshot()));
         let _ = later.apply(&grow_to_three_replicas());
+
         bench.publish_metadata([UpdateContent::Records(vec![later.snapshot()])]);
         bench.core.rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(member_count(&bench, group), 3);
@@ -486,6 +518,7 @@ fn a_partition_that_is_rebuilt_still_gets_its_replicas() {
         let (_, GroupSpec { group, .. }) =
             bench.create_single_replica(CoordinatorKind::Groups.topic());
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
+
         rescue::reset_log(&bench.core, group, Term(9))
             .await
             .unwrap();
@@ -520,6 +553,7 @@ fn install_snapshot(core: &Rc<Core>, group: GroupId, offset: i64, state_loss: St
         started_at: Default::default(),
         copied_segments: Vec::new(),
     };
+
     core.run(|_, effects| {
         effects
             .consensus_inputs
@@ -546,6 +580,7 @@ fn a_snapshot_is_abandoned_if_its_leader_has_changed_meanwhile() {
     check(3, |bench| async move {
         let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
         let core = &bench.core;
+
         install_snapshot(core, group, 0, StateLoss::Nothing);
         core.rt.sleep(Duration::from_millis(500)).await;
         assert_eq!(bench.called_nodes(), [NodeId(2)]);
@@ -553,6 +588,7 @@ fn a_snapshot_is_abandoned_if_its_leader_has_changed_meanwhile() {
             core.view(|view| view.conditions.get(group)),
             ReplicaCondition::Serving
         );
+
         let leadership = Leadership {
             leader: Some(NodeId(3)),
             epoch: LeaderEpoch::of(Term(4)),
@@ -575,12 +611,14 @@ fn a_stop_does_not_wait_for_the_next_attempt_of_a_snapshot() {
         let (_, GroupSpec { group, .. }) = bench.create_replicated("t");
         let core = &bench.core;
         install_snapshot(core, group, 0, StateLoss::Nothing);
+
         // After 70 seconds of refusals, the pause between two attempts has reached its maximum.
         for _ in 0..700 {
             core.rt.sleep(Duration::from_millis(100)).await;
             bench.respond_by_node(|_| Some(PeerResponse::Segment(Err(Error::TimedOut))));
         }
         assert_eq!(core.gate.pass_count(), 1);
+
         let started = core.rt.now();
         Broker(Rc::clone(core)).drain().await;
         let elapsed = core.rt.now().since(started);

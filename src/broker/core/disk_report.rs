@@ -45,6 +45,7 @@ pub(super) async fn run(core: Rc<Core>) {
             continue;
         }
         last_report = Some((controller, now));
+
         let Some(report) = build_report(&core).await else {
             continue;
         };
@@ -86,6 +87,7 @@ async fn build_report(core: &Rc<Core>) -> Option<DiskReport> {
             _ => return None,
         }
     }
+
     // Measure the free space after the sizes, so that records written in between make the disk look
     // smaller and not larger.
     let (dir, reserve_bytes) = core.shard.with(|shard| shard.data_dir());
@@ -96,6 +98,7 @@ async fn build_report(core: &Rc<Core>) -> Option<DiskReport> {
     } else {
         space.free_bytes.saturating_sub(reserve_bytes)
     };
+
     sizes.retain(|size| size.bytes > 0);
     sizes.cold_sort_by_key(|size| Reverse(size.bytes));
     sizes.truncate(REPLICAS_MAX);
@@ -105,6 +108,7 @@ async fn build_report(core: &Rc<Core>) -> Option<DiskReport> {
             .filter_map(|size| replica_size(view, size))
             .collect()
     });
+
     Some(DiskReport {
         free_bytes,
         replicas,

@@ -22,9 +22,11 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
     {
         panic!("{reason}");
     }
+
     drain(&mut effects.raft_messages, |(to, message)| {
         peers::send_raft(core, to, message)
     });
+
     drain(&mut effects.updated_nodes, |node| {
         core.peers.update_node(&node)
     });
@@ -36,9 +38,11 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
             shard.findings_mut().remove_groups(&groups);
         });
     }
+
     drain(&mut effects.metadata_updates, |update| {
         core.post_to_other_cores(|| MeshMessage::Metadata(update.clone()))
     });
+
     if !effects.leader_changes.is_empty() {
         let leaders = take(&mut effects.leader_changes);
         let resigned = &effects.resigned_groups;
@@ -50,6 +54,7 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
         }
     }
     effects.resigned_groups.clear();
+
     drain(&mut effects.applied_updates, |(to, version)| {
         if to == core.rt.core() {
             core.run(|shard, effects| shard.handle_update_applied(to, version, effects))
@@ -57,12 +62,14 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
             core.post(to, MeshMessage::MetadataApplied { version })
         }
     });
+
     drain(&mut effects.replies, |(to, reply)| {
         core.deliver_reply(to, reply)
     });
     drain(&mut effects.watch_notices, |notice| {
         watches::deliver_notice(core, notice)
     });
+
     drain(&mut effects.jobs, |job| jobs::spawn(core, job));
     if take(&mut effects.needs_flush) {
         core.proposals_ready.notify();

@@ -30,8 +30,10 @@ fn minutes_without_a_permit_to_delete_are_named_until_one_comes() {
     check(3, |bench| async move {
         bench.create_single_replica("t");
         let core = &bench.core;
+
         core.rt.sleep(110 * SECOND).await;
         assert_eq!(find_finding(&bench, "no_permit_to_delete"), None);
+
         core.rt.sleep(20 * SECOND).await;
         let reported = find_finding(&bench, "no_permit_to_delete").expect("no other node answers");
         assert!(
@@ -39,6 +41,7 @@ fn minutes_without_a_permit_to_delete_are_named_until_one_comes() {
             "{reported:?}"
         );
         assert_eq!(reported.severity, Severity::Warning);
+
         core.run(|shard, effects| {
             shard.start_quorum_read(1);
             let time = shard.steady_time();
@@ -76,6 +79,7 @@ fn start_corrupt(bench: &CoreFixture, last: LogIndex) {
         base_offset: Offset(0),
         next_offset: Offset(1),
     });
+
     let core = &bench.core;
     core.log
         .create_corrupt_group(GROUP, TOPIC, KEY.partition)
@@ -97,10 +101,12 @@ fn the_move_of_a_read_only_replica_is_named_and_can_be_cancelled() {
             core.view(|view| view.leads(GROUP)),
             "the intact records are served"
         );
+
         let reported = find_finding(&bench, "reassignment_stuck").expect("it never ends by itself");
         assert_eq!(reported.command.as_deref(), CANCEL);
         let reports = || core.step_replication(|cx| cx.state.reassignment_reports(&cx.view));
         assert!(reports().is_empty());
+
         let cancelled = MetadataRecord::MoveStarted {
             topic: TOPIC,
             partition: KEY.partition,
@@ -120,11 +126,13 @@ fn the_move_of_a_read_only_replica_is_named_and_can_be_cancelled() {
         else {
             panic!("the end of the move must be reported to the controller");
         };
+
         let plan = |image| {
             corelog_cluster::plan_move_completion(image, TOPIC, KEY.partition, replicas, *epoch)
         };
         let image = core.shard.with(|shard| shard.image().clone());
         bench.publish_metadata([UpdateContent::Records(plan(&image))]);
+
         assert_eq!(core.view(|view| view.image.moves().count()), 0);
         assert_eq!(find_finding(&bench, "reassignment_stuck"), None);
         assert!(core.view(|view| view.leads(GROUP)));
@@ -138,6 +146,7 @@ fn a_voter_whose_end_is_corrupt_waits_for_a_recovery_that_health_names() {
     check(3, |bench| async move {
         start_corrupt(&bench, LogIndex(u64::MAX));
         let core = &bench.core;
+
         core.rt.sleep(5 * SECOND).await;
         assert!(!core.view(|view| view.leads(GROUP)));
         let reported = find_finding(&bench, "lost_state").expect("no leader repairs it");
@@ -152,11 +161,13 @@ fn a_move_that_meets_corrupt_records_of_the_only_voter_is_named() {
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         bench.core.rt.sleep(2 * SECOND).await;
         assert_eq!(find_finding(&bench, "reassignment_stuck"), None);
+
         let group = GROUP;
         let range = Offset(0)..Offset(1);
         bench.core.run(|shard, effects| {
             shard.handle_log_events(vec![LogEvent::Unreadable { group, range }], effects)
         });
+
         let reported = find_finding(&bench, "reassignment_stuck").expect("no learner gets past it");
         assert_eq!(reported.command.as_deref(), CANCEL);
     });

@@ -21,6 +21,7 @@ pub(crate) async fn call_leader(
 ) -> Result<PeerResponse> {
     let (group, owner) = route(core, partition)?;
     let forwarded = make_request(group);
+
     if let Some(leader) = remote_leader(core, partition) {
         let peer_request = PeerRequest::Forwarded(forwarded);
         let call = peers::call_node(
@@ -32,8 +33,10 @@ pub(crate) async fn call_leader(
         );
         return call.await.map_err(|_| Error::TimedOut);
     }
+
     let request = ShardRequest::from_forwarded(forwarded, core.rt.now());
     let reply = core.call(owner, request, FORWARDED_WAIT_MAX).await?;
+
     // Convert the local reply, so that callers handle both cases alike.
     let response = core
         .shard

@@ -57,11 +57,13 @@ pub(crate) async fn check_cluster(core: &Rc<Core>) -> HealthVerdict {
         reports,
         unanswered_findings,
     } = collect_consistent_reports(core).await;
+
     core.view(|view| {
         let responses = NodeReports::new(view.image, view.status, &reports);
         let reported = reports
             .values()
             .flat_map(|node_report| node_report.findings.iter().cloned());
+
         let silent_nodes = Vec::from_iter(
             unanswered_findings
                 .iter()
@@ -74,6 +76,7 @@ pub(crate) async fn check_cluster(core: &Rc<Core>) -> HealthVerdict {
             cluster_findings,
         ]
         .concat();
+
         HealthVerdict {
             partitions: responses.cluster_health(|group| view.leadership(group)),
             findings: bucket_failures::report_once(merge_summaries(reported.chain(derived))),
@@ -106,8 +109,10 @@ pub(crate) async fn may_stop(
 async fn collect_consistent_reports(core: &Rc<Core>) -> ClusterReports {
     // Include topics that were just created through another node.
     controller::ensure_current_metadata(core).await;
+
     let started = core.rt.now();
     let first_round = collect_reports(core).await;
+
     let is_contradicted = core.view(|view| {
         let responses = NodeReports::new(view.image, view.status, &first_round.reports);
         let partitions = view.image.topics().flat_map(|topic| topic.partitions());
@@ -117,6 +122,7 @@ async fn collect_consistent_reports(core: &Rc<Core>) -> ClusterReports {
     if !is_contradicted || core.rt.now().since(started) > SECOND_ROUND_CUTOFF {
         return first_round;
     }
+
     core.rt.sleep(RETRY_INTERVAL).await;
     collect_reports(core).await
 }
@@ -174,6 +180,7 @@ struct PendingCoreReports {
 /// Requests a health report from each core of this node, without waiting for the replies.
 async fn request_core_reports(core: &Rc<Core>) -> PendingCoreReports {
     let deadline = core.rt.now() + CORE_REPORT_WAIT_MAX;
+
     let mut receivers = Vec::new();
     for core_id in (0..core.core_count).map(CoreId) {
         let time_left = deadline.since(core.rt.now());
@@ -184,6 +191,7 @@ async fn request_core_reports(core: &Rc<Core>) -> PendingCoreReports {
         );
         receivers.push(send.await.ok());
     }
+
     PendingCoreReports {
         deadline,
         receivers,
@@ -212,6 +220,7 @@ async fn merge_core_reports(core: &Core, pending: PendingCoreReports) -> HealthR
             }
         }
     }
+
     merged.findings = merge_summaries(merged.findings);
     merged
 }
@@ -248,6 +257,7 @@ pub(super) async fn report_core_health(core: &Core, reply_to: ReplyTo) {
     report
         .findings
         .extend(core.view(|view| low_disk::summarize(view, &core.log)));
+
     core.deliver_reply(reply_to, ShardReply::Health(Box::new(report)));
 }
 
@@ -273,6 +283,7 @@ pub(super) async fn call_all(
     let mut replies: BTreeMap<_, _> = targets.iter().map(|target| (*target, None)).collect();
     let mut remaining = targets;
     remaining.retain(|(node, _)| core.can_reach(*node));
+
     while !remaining.is_empty() && core.rt.now() < deadline && !core.is_shutting_down() {
         let requests = remaining.iter().filter_map(|&(node, core_id)| {
             let (guard, receiver) =
@@ -289,11 +300,13 @@ pub(super) async fn call_all(
                 remaining.remove(&target);
             }
         }
+
         remaining.retain(|(node, _)| core.can_reach(*node));
         if !remaining.is_empty() {
             core.rt.sleep(RETRY_INTERVAL).await;
         }
     }
+
     replies
 }
 

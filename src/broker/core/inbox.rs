@@ -145,6 +145,7 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
             request,
         })
     };
+
     let request = match request {
         PeerRequest::Health => return health::handle_health_request(core, reply_to),
         PeerRequest::Witness(nodes) => {
@@ -175,6 +176,7 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
         PeerRequest::Inspect(group, inspection) => ShardRequest::Inspect(group, inspection),
         PeerRequest::Segment(group, part) => ShardRequest::Segment(group, part),
     };
+
     core.run(|shard, effects| shard.handle_request(reply_to, request, effects));
 }
 
@@ -187,6 +189,7 @@ fn handle_peer_response(core: &Core, from: NodeId, slot: u64, response: PeerResp
         // The requester has given up, or the request was sent before this node restarted.
         return;
     };
+
     if !call.expects(&response) {
         // The response is still delivered, so that the requester doesn't wait for its deadline.
         tracing::warn!(
@@ -195,6 +198,7 @@ fn handle_peer_response(core: &Core, from: NodeId, slot: u64, response: PeerResp
             "received a response that does not match its request"
         );
     }
+
     core.deliver_reply(
         ReplyTo::local(core.rt.core(), slot),
         ShardReply::Remote(response),
@@ -210,6 +214,7 @@ fn handle_leader_updates(core: &Core, from: NodeId, updates: &[LeaderAnnouncemen
     if !changed.is_empty() {
         core.post_to_other_cores(|| MeshMessage::Leaders(changed.clone()));
     }
+
     let resigned = updates
         .iter()
         .filter(|update| update.leadership.leader.is_none());
@@ -230,8 +235,10 @@ pub(crate) fn handle_reachability_change(core: &Rc<Core>, node: NodeId, is_reach
             ConsensusInput::Unreachable { node }
         });
     });
+
     // In both cases the node may have missed announcements.
     core.informed_nodes.with(|informed| informed.remove(&node));
+
     // All cores use the metadata core's view of which nodes are reachable.
     if core.rt.core() == METADATA_CORE {
         let reachability = NodeReachability {
@@ -243,6 +250,7 @@ pub(crate) fn handle_reachability_change(core: &Rc<Core>, node: NodeId, is_reach
             .with(|shard| shard.update_reachability(node, reachability));
         core.post_to_other_cores(|| MeshMessage::Reachability(node, reachability));
     }
+
     if !is_reachable {
         drop(core.pending.with(|pending| pending.close_for_node(node)));
     }
@@ -266,6 +274,7 @@ pub(crate) fn handle_lost_frames(core: &Rc<Core>, node: NodeId) {
             .push(ConsensusInput::Suspected { node })
     });
     core.informed_nodes.with(|informed| informed.remove(&node));
+
     // A request may have been queued for a connection that could not be opened. Fail it now, or it
     // would wait for its timeout.
     if !core.can_reach(node) {

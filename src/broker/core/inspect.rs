@@ -31,9 +31,11 @@ pub(crate) async fn inspect_replica(
             _ => None,
         };
     }
+
     if !core.can_reach(node) {
         return None;
     }
+
     let owner = peers::remote_owner(core, node, group);
     let peer_request = PeerRequest::Inspect(group, inspection);
     match peers::call_node(core, node, owner, peer_request, RESPONSE_WAIT_MAX).await {

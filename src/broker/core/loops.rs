@@ -60,6 +60,7 @@ async fn consensus_flush_loop(core: Rc<Core>) {
             Some(due) => drop(timeout(&core.rt, due.since(core.rt.now()), notified).await),
             None => notified.await,
         }
+
         core.run(Shard::flush_consensus);
         core.step_replication(|cx| cx.state.free_windows(&cx.view));
     }
@@ -70,9 +71,11 @@ async fn consensus_flush_loop(core: Rc<Core>) {
 async fn tick_loop(core: Rc<Core>) {
     loop {
         core.rt.sleep(TICK_INTERVAL).await;
+
         core.run(Shard::tick);
         core.step_replication(|cx| cx.state.tick(&cx.view, &core.log));
         announce::announce_to_stale_nodes(&core);
+
         for report in core.step_replication(|cx| cx.state.reassignment_reports(&cx.view)) {
             let task_core = Rc::clone(&core);
             // Ignore the result, because a later tick repeats a failed report.
@@ -91,11 +94,14 @@ async fn upkeep_loop(core: Rc<Core>) {
     let mut outages = OutageLogger::default();
     loop {
         core.rt.sleep(UPKEEP_INTERVAL).await;
+
         if core.rt.core() == METADATA_CORE {
             core.view(|view| outages.log_changes(view, |node| core.peers.has_connection_to(node)));
         }
+
         let due_deletions = core.run(Shard::upkeep);
         permit::renew_in_background(&core, due_deletions);
+
         core.run(Shard::observe_cluster);
         announce::announce_isr_changes(&core);
         transfer_to_preferred_leaders(&core);
@@ -109,6 +115,7 @@ fn transfer_to_preferred_leaders(core: &Rc<Core>) {
     let Some(gate_guard) = core.gate.enter() else {
         return;
     };
+
     let transfers = core.step_replication(|cx| cx.state.preferred_transfers(&cx.view));
     if !transfers.is_empty() {
         let task_core = Rc::clone(core);
@@ -126,6 +133,7 @@ async fn scrub_and_sweep(core: Rc<Core>) {
     while !core.view(|view| view.boot.is_complete()) {
         core.rt.sleep(UPKEEP_INTERVAL).await;
     }
+
     core.log.start_scrubber();
     kept_logs::sweep(&core).await;
 }

@@ -29,10 +29,12 @@ fn requests_that_wait_at_another_core_leave_the_channel_to_others() {
                         .expect("the channel has a free credit"),
                 );
             }
+
             let sizes = core
                 .call(CoreId(0), ShardRequest::PartitionSizes, second)
                 .await;
             assert!(matches!(sizes, Ok(ShardReply::PartitionSizes(_))));
+
             let mut reply_count = 0;
             for receiver in waiting {
                 reply_count += u64::from(matches!(
@@ -42,6 +44,7 @@ fn requests_that_wait_at_another_core_leave_the_channel_to_others() {
             }
             (reply_count, core.channel_credits[0].free())
         });
+
         assert_eq!(outcome.await, (3 * CHANNEL_CREDITS, CHANNEL_CREDITS));
     });
 }

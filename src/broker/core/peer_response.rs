@@ -107,6 +107,7 @@ mod tests {
             unready_epoch: Some(epoch),
             ..FetchedPartition::default()
         };
+
         assert_eq!(
             concat_batches(read),
             Err(Error::NotLeader { leader, epoch })

@@ -33,6 +33,7 @@ pub(crate) fn send_raft(core: &Core, to: NodeId, message: PeerMessage) {
     } else {
         FramePriority::Urgent
     };
+
     // Ignore a failed send, because Raft repeats lost messages.
     core.peers
         .send(to, remote_core, traffic, Frame::Raft(message).encode());
@@ -72,6 +73,7 @@ pub(crate) async fn call_node(
 ) -> Result<PeerResponse, PeerCallError> {
     let pending = send_request(core, node, remote_core, request);
     let (_guard, receiver) = pending.ok_or(PeerCallError::NotSent)?;
+
     match timeout(&core.rt, wait_max, receiver).await {
         Ok(Some(ShardReply::Remote(response))) => Ok(response),
         _ => Err(PeerCallError::NoResponse),
@@ -106,6 +108,7 @@ pub(super) fn send_supported_request(
         .pending
         .with(|pending| pending.open_for_peer(node, call));
     let guard = core.guard_slot(slot);
+
     // A forwarded append carries records, which must not delay votes and heartbeats.
     let traffic = match call {
         Call::ForwardAppend => FramePriority::Bulk,

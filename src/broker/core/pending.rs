@@ -82,6 +82,7 @@ impl PendingRequests {
         let slots =
             slots.filter(|(_, request)| request.peer_call.is_some_and(|(peer, _)| peer == node));
         let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
+
         slots.iter().filter_map(|slot| self.take(*slot)).collect()
     }
 
@@ -127,8 +128,10 @@ mod tests {
         let mut pending = PendingRequests::new(7);
         let (slot, receiver) = pending.open(None);
         assert!(!pending.is_abandoned(slot));
+
         drop(receiver);
         assert!(pending.is_abandoned(slot));
+
         let (slot, _receiver) = pending.open(None);
         drop(pending.take(slot));
         assert!(pending.is_abandoned(slot) && pending.len() == 1);
@@ -139,10 +142,12 @@ mod tests {
         let mut pending = PendingRequests::new(u64::MAX);
         let (slot, _receiver) = pending.open_for_peer(NodeId(2), Call::Health);
         let (local_slot, _receiver) = pending.open(None);
+
         assert!(slot < 1 << 48);
         assert_eq!(pending.awaited_call(NodeId(2), slot), Some(Call::Health));
         assert_eq!(pending.awaited_call(NodeId(3), slot), None);
         assert_eq!(pending.awaited_call(NodeId(2), local_slot), None);
+
         let mut restarted = PendingRequests::new(12);
         let (other, _receiver) = restarted.open_for_peer(NodeId(2), Call::Health);
         assert!(other != slot && restarted.awaited_call(NodeId(2), slot).is_none());

@@ -57,6 +57,7 @@ pub(super) fn renew_in_background(core: &Rc<Core>, due_deletions: Vec<(GroupId, 
     {
         return;
     }
+
     let task_core = Rc::clone(core);
     core.rt.spawn(async move {
         let permit = quorum_read(&task_core)
@@ -82,6 +83,7 @@ pub(crate) async fn wait_for_permit(core: &Rc<Core>) -> Result<()> {
         }
         core.rt.sleep(RETRY_INTERVAL).await;
     }
+
     Ok(())
 }
 
@@ -99,6 +101,7 @@ pub(crate) async fn ensure_name_lease(core: &Rc<Core>) -> bool {
     if !core.view(|view| view.has_peers()) || is_held() {
         return true;
     }
+
     let turn = core
         .shard
         .with(|shard| shard.name_lease_mut().renewal_lock());
@@ -119,6 +122,7 @@ pub(crate) async fn ensure_name_lease(core: &Rc<Core>) -> bool {
             core.rt.sleep(RETRY_INTERVAL).await;
         }
     };
+
     // Boxed, so that the future of a request with a lease stays small.
     let _ = timeout(&core.rt, QUORUM_WAIT_MAX, Box::pin(renewing)).await;
     is_held()
@@ -160,6 +164,7 @@ async fn quorum_read(core: &Rc<Core>) -> Option<DeletionPermit> {
 async fn renew_lease(core: &Rc<Core>) -> bool {
     let started = core.rt.now();
     let witnesses = poll_members(core, majority_agrees_on_controller).await;
+
     match controller::describe_quorum(core).await {
         Ok(quorum) if is_controller_confirmed(&quorum, &witnesses) => {
             finish_quorum_read(core, &quorum, started).await
@@ -189,6 +194,7 @@ async fn poll_members_and_clocks(
     let before = core.rt.wall();
     let witnesses = poll_members(core, is_enough).await;
     let local_time_range = before..core.rt.wall();
+
     core.shard
         .with(|shard| shard.update_cluster_time(&witnesses, local_time_range));
     witnesses
@@ -207,12 +213,14 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
         ))
     };
     let mut pending: Vec<_> = others.into_iter().filter_map(send).collect();
+
     let mut witnesses = Vec::new();
     let local_reply = core.call(METADATA_CORE, ShardRequest::Quorum, RESPONSE_WAIT_MAX);
     if let Ok(ShardReply::Quorum(quorum)) = local_reply.await {
         let clock = core.shard.with(|shard| shard.time_to_report());
         witnesses.push(QuorumReadResponse::new(core.node, &quorum, Some(clock)));
     }
+
     let collect_responses = poll_fn(|cx| {
         pending.retain_mut(|(node, (_guard, receiver))| {
             let polled = Pin::new(receiver).poll(cx);
@@ -223,12 +231,14 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
             }
             polled.is_pending()
         });
+
         if pending.is_empty() || core.view(|view| is_enough(view.image, &witnesses)) {
             Poll::Ready(())
         } else {
             Poll::Pending
         }
     });
+
     let _ = timeout(&core.rt, deadline.since(core.rt.now()), collect_responses).await;
     witnesses
 }

@@ -29,6 +29,7 @@ async fn high_watermark(broker: &Broker, key: PartitionKey, wait_max: Duration) 
             bytes_max: 1,
         }],
     };
+
     let fetched = broker.fetch(request).await.remove(0);
     fetched.map(|fetched| fetched.high_watermark)
 }
@@ -44,6 +45,7 @@ fn a_node_without_a_replica_names_the_leader() {
             leader_epoch: None,
             query: OffsetQuery::Latest,
         };
+
         let errors = [
             high_watermark(&broker, key, STEP).await.err(),
             broker.list_offsets(vec![part]).await.remove(0).err(),
@@ -70,16 +72,19 @@ fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
             ConsensusInput::Create { spec, restored },
             &mut Vec::new(),
         );
+
         while broker.leadership(key).leader != Some(NODE) {
             bench.step_peer(&mut peer);
             rt.sleep(STEP).await;
         }
+
         // The new leader's opening entry has not committed yet.
         let outcome = high_watermark(&broker, key, STEP).await;
         assert!(
             matches!(outcome, Err(Error::NotLeader { leader: None, .. })),
             "{outcome:?}"
         );
+
         // A fetch that waits gets no error if the leader is ready in time.
         let waited = Shared::new(None);
         let outcome = waited.clone();
@@ -91,6 +96,7 @@ fn a_new_leader_names_no_high_watermark_until_it_knows_it() {
             rt.sleep(STEP).await;
             bench.step_peer(&mut peer);
         }
+
         assert_eq!(waited.with(Option::take), Some(Ok(Offset(0))));
     });
 }

@@ -28,6 +28,7 @@ pub(crate) async fn sample_core(core: &Core) -> CoreSample {
     let (mut sample, groups) = core.shard.with(|shard| shard.begin_sample());
     sample.flushes = core.log.take_flush_times();
     sample.background = core.log.take_work_samples();
+
     sample.replicas.reserve(groups.len());
     let mut slices = YieldCounter::default();
     for group in groups {
@@ -36,6 +37,7 @@ pub(crate) async fn sample_core(core: &Core) -> CoreSample {
             .with(|shard| shard.sample_replica(group, &mut sample));
         slices.step(&core.rt, steps).await;
     }
+
     if core.rt.core() == METADATA_CORE {
         sample.cluster = Some(sample_cluster(core, &mut slices).await);
     }
@@ -46,12 +48,14 @@ pub(crate) async fn sample_core(core: &Core) -> CoreSample {
 async fn sample_cluster(core: &Core, slices: &mut YieldCounter) -> ClusterSample {
     let image = core.shard.with(|shard| Arc::clone(shard.image()));
     let mut sample = core.view(|view| survey::start_cluster_sample(view, Arc::clone(&image)));
+
     for topic in image.topics() {
         for partition in topic.partitions() {
             core.view(|view| survey::count_partition(view, topic, partition, &mut sample));
             slices.step(&core.rt, 1).await;
         }
     }
+
     sample
 }
 
@@ -60,6 +64,7 @@ async fn sample_cluster(core: &Core, slices: &mut YieldCounter) -> ClusterSample
 pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
     let mut sample = GroupsSample::default();
     let mut slices = YieldCounter::default();
+
     let mut remote_partitions = BTreeSet::new();
     let hosts: Vec<GroupId> = core
         .shard
@@ -70,6 +75,7 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
             let page = core
                 .shard
                 .with(|shard| shard.coordinator_progress(host, &bookmark));
+
             let keys = page.rows.iter().map(|row| PartitionKey {
                 topic: row.topic,
                 partition: row.partition,
@@ -78,11 +84,13 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
                 remote_partitions
                     .extend(keys.filter(|key| survey::needs_remote_offsets(view, *key)))
             });
+
             next = page.next;
             sample.pages.push(page.rows);
             slices.step(&core.rt, PROGRESS_PAGE_STEPS).await;
         }
     }
+
     let mut silent_nodes = BTreeSet::new();
     while !remote_partitions.is_empty() {
         let keys =
@@ -90,6 +98,7 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
         let keys: Vec<PartitionKey> = keys.collect();
         let log_start_request =
             |group| PeerRequest::Forwarded(ForwardedRequest::Offset(group, OffsetQuery::Earliest));
+
         fetch_remote_offsets(
             core,
             &keys,
@@ -106,8 +115,10 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
             &mut sample.remote_log_starts,
         )
         .await;
+
         slices.step(&core.rt, CONCURRENT_REQUESTS_MAX).await;
     }
+
     sample
 }
 

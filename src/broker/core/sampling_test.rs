@@ -51,6 +51,7 @@ async fn submit_timed_batch(bench: &CoreFixture, key: PartitionKey) -> u64 {
     }
     let batch = builder.finish();
     let bytes = batch.len() as u64;
+
     let request = ProduceRequest {
         acks: Acks::Commit,
         timeout: Duration::from_secs(1),
@@ -95,6 +96,7 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() 
         let rt = bench.core.rt.clone();
         register_three_voters(&bench);
         let mut peer = start_follower(&bench, spec);
+
         while broker.leadership(key).leader != Some(NODE) {
             run_follower(&bench, &mut peer, 1).await;
         }
@@ -109,17 +111,20 @@ fn a_follower_that_is_silent_lags_and_a_lost_quorum_shows_without_any_request() 
             rt.sleep(20 * STEP).await;
             run_follower(&bench, &mut peer, 3).await;
         }
+
         let sample = broker.sample().await;
         let traffic = sample.replicas[0].traffic;
         assert_eq!((traffic.in_bytes, traffic.written_bytes), (bytes, bytes));
         assert_eq!((traffic.in_batches, traffic.in_records), (100, 200));
         assert_eq!(sample.commits.len(), 100);
+
         for commit in &sample.commits {
             let total = commit.flush + commit.replication;
             assert!(!commit.flush.is_zero() && commit.replication > commit.flush);
             assert!((20 * STEP..25 * STEP).contains(&total), "{commit:?}");
         }
         assert!(sample.flushes.durations.len() >= 100);
+
         assert_eq!(
             sample.follower_lags.keys().collect::<Vec<_>>(),
             [&NodeId(3)]
@@ -181,6 +186,7 @@ fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
             UpdateContent::Complete,
             UpdateContent::Records(vec![created]),
         ]);
+
         let broker = Broker(bench.core.clone());
         let mut sampling = pin!(broker.sample());
         let mut total_lookups = 0;
@@ -196,6 +202,7 @@ fn a_sample_of_ten_thousand_partitions_holds_the_core_for_short_slices_only() {
                 break sample;
             }
         };
+
         assert_eq!(sample.replicas.len(), PARTITIONS as usize);
         assert!(total_lookups >= 2 * PARTITIONS as u64, "{total_lookups}");
     });

@@ -39,6 +39,7 @@ pub(crate) fn route(core: &Core, key: PartitionKey) -> Result<(GroupId, CoreId)>
     if core.is_shutting_down() {
         return Err(Error::Stopping);
     }
+
     let group = core.view(|view| view.group_of(key))?;
     Ok((group, core.owner(group)))
 }
@@ -76,6 +77,7 @@ pub(crate) async fn write_markers(core: &Rc<Core>, parts: Vec<MarkerPart>) -> Ou
         // Another node may send any response. Without outcomes, all its parts count as timed out.
         _ => Vec::new(),
     };
+
     scatter_gather(
         core,
         keyed.collect(),
@@ -164,6 +166,7 @@ async fn scatter_gather<I, T>(
             items.push(make_item(group));
         }
     }
+
     let deadline = core.rt.now() + wait_max;
     let time_left = || deadline.since(core.rt.now());
     let mut pending = Vec::new();
@@ -176,6 +179,7 @@ async fn scatter_gather<I, T>(
         .await;
         pending.push((address, indexes, sent));
     }
+
     for (address, indexes, sent) in pending {
         let reply = match sent {
             Ok(Some((_guard, receiver))) => core
@@ -184,6 +188,7 @@ async fn scatter_gather<I, T>(
                 .map(&unpack_reply),
             _ => Err(Error::TimedOut),
         };
+
         // After a missing or malformed response, the other node may still have executed the parts.
         // `TimedOut` reports that their outcome is unknown.
         let is_complete = reply.as_ref().is_ok_and(|r| r.len() == indexes.len());
@@ -194,6 +199,7 @@ async fn scatter_gather<I, T>(
         };
         store_outcomes(&mut outcomes, &indexes, reply);
     }
+
     outcomes
         .into_iter()
         .map(|outcome| outcome.expect("every part was refused or sent"))
@@ -211,6 +217,7 @@ async fn send_to_core(
     let Some(node) = address.node else {
         return Some((None, core.send_request(address.core, request).await));
     };
+
     let ShardRequest::WriteMarkers(items) = request else {
         unreachable!("only markers are sent to other nodes")
     };

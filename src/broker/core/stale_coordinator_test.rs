@@ -30,12 +30,14 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
             ConsensusInput::Create { spec, restored },
             &mut Vec::new(),
         );
+
         let mut follow = async |steps| {
             for _ in 0..steps {
                 bench.step_peer(&mut peer);
                 rt.sleep(STEP).await;
             }
         };
+
         let send = |request| {
             let broker = Broker(bench.core.clone());
             let (tx, rx) = oneshot();
@@ -49,6 +51,7 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
             });
             rx
         };
+
         follow(1_000).await;
         let reply = send(TxnRequest::InitProducer(InitProducerParams {
             transactional_id: "t".into(),
@@ -61,6 +64,7 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
         else {
             panic!("a coordinator that is followed gives out the id");
         };
+
         producer.epoch.0 += 1;
         let end = TxnRequest::End(EndTxnParams {
             transactional_id: "t".into(),
@@ -70,6 +74,7 @@ fn a_coordinator_that_nobody_follows_refuses_no_producer_from_memory() {
             spare_id: None,
         });
         assert_eq!(send(end.clone()).await, Some(Err(Error::ProducerFenced)));
+
         rt.sleep(Duration::from_millis(450)).await;
         let leader = Broker(bench.core.clone()).leadership(key).leader;
         assert_eq!(leader, Some(NodeId(1)));
@@ -91,14 +96,17 @@ fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
             ConsensusInput::Create { spec, restored },
             &mut Vec::new(),
         );
+
         let mut follow = async |steps| {
             for _ in 0..steps {
                 bench.step_peer(&mut peer);
                 rt.sleep(STEP).await;
             }
         };
+
         follow(1_000).await;
         rt.sleep(42 * STEP).await;
+
         let join = groups::GroupRequest::Join(JoinGroupParams {
             group: "g".into(),
             client: Default::default(),
@@ -121,9 +129,11 @@ fn a_join_while_the_followers_stand_still_is_answered_once_they_go_on() {
                 .await;
             assert!(tx.send((reply, broker.runtime().now())).is_ok());
         });
+
         rt.sleep(2 * STEP).await;
         let resumed = rt.now();
         follow(50).await;
+
         let (reply, replied_at) = rx.await.unwrap();
         assert!(
             matches!(

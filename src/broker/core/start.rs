@@ -107,10 +107,12 @@ impl OpenedBroker {
         let metadata = metadata.map(|group| Box::new(group.clone()));
         let dir = setup.log.dir.clone();
         let disk_reserve_bytes = setup.log.disk_reserve_bytes;
+
         let clock = clock_file::load(&rt, &dir).await;
         let checkpoint_source = CheckpointSource::default();
         let checkpoints = Box::new(checkpoint_source.clone());
         let log = Log::open(rt.clone(), setup.log, setup.share, checkpoints).await?;
+
         // Nothing may be awaited from here to `attach`, because the log starts to settle at the
         // first await.
         let env = CoreEnv {
@@ -124,6 +126,7 @@ impl OpenedBroker {
             tier_options: setup.tier.options,
             prefix_use: Default::default(),
         };
+
         let image = MetadataImage::new(Arc::clone(&setup.local));
         let lost = DirectoryLoss {
             group_names: setup.scan_incomplete,
@@ -136,9 +139,11 @@ impl OpenedBroker {
         let mut boot = BootState::new(setup.metadata_voters, setup.metadata_learners, lost);
         // The log settles from now on, and needs the producer state of these groups for that.
         boot.stash(restored);
+
         let shard = Shard::new(env, setup.seed, image, boot, setup.peers.redial_interval());
         let shard = Shared::new(shard);
         checkpoint_source.attach(&shard);
+
         let pending = PendingRequests::new(rt.random());
         let core = Rc::new(Core {
             rt,
@@ -166,6 +171,7 @@ impl OpenedBroker {
             execute_effects: effects::execute,
             spare_effects: Default::default(),
         });
+
         Ok(OpenedBroker {
             core,
             mesh: setup.mesh.0,
@@ -251,6 +257,7 @@ impl OpenedBroker {
                     .then_some(group),
             );
         }
+
         let has_other_members = self
             .members_in_log()
             .is_some_and(|configuration| configuration.members().len() > 1);
@@ -288,6 +295,7 @@ impl OpenedBroker {
             metadata,
             metadata_expected,
         } = self;
+
         let replay = if core.rt.core() == METADATA_CORE {
             let loaded = load_metadata(&core, metadata.as_deref(), metadata_expected).await;
             if loaded.is_err() {
@@ -300,11 +308,13 @@ impl OpenedBroker {
         } else {
             None
         };
+
         let receiver = Rc::clone(&core);
         let mesh = mesh.attach(&core.rt, move |from, messages| {
             inbox::handle_mesh_messages(&receiver, from, messages)
         });
         core.mesh.with(|slot| *slot = Some(mesh));
+
         loops::spawn(&core);
         if let Some(replay) = replay {
             core.run(|shard, effects| shard.start_controller(&replay, effects));
@@ -381,6 +391,7 @@ async fn replay_metadata(
 ) -> Result<ReplayedMetadata, MetadataReplayError> {
     let mut image = MetadataImage::new(core.local_config.clone());
     let mut deleted = DeletedTopics::default();
+
     let Some(group) = restored else {
         return Ok(ReplayedMetadata {
             image,
@@ -395,6 +406,7 @@ async fn replay_metadata(
             corruption.first
         )));
     }
+
     let end = group.settled.index.next();
     let mut next = group.start.index;
     while next < end {
@@ -405,15 +417,18 @@ async fn replay_metadata(
             EntryRead::Ready(entries) => entries,
             EntryRead::Disk(plan) => read_entries(plan, &core.log).await?,
         };
+
         let Some(last) = entries.last() else {
             let reason = format!("the metadata's log ends before index {end}");
             return Err(MetadataReplayError::Corrupt(reason));
         };
         next = last.index.next();
+
         for entry in &entries {
             apply_entry(&mut image, &mut deleted, entry).map_err(MetadataReplayError::Fatal)?;
         }
     }
+
     Ok(ReplayedMetadata {
         image,
         deleted,

@@ -28,6 +28,7 @@ async fn write_open_transaction(log: Log) {
         base_sequence: 0,
     });
     batch.push(NOW, None, None, &[]).unwrap();
+
     let entry = LogEntry {
         index: LogIndex(1),
         term: Term(1),
@@ -41,10 +42,12 @@ async fn write_open_transaction(log: Log) {
         vote: 0,
         commit: entry.index,
     };
+
     let created = log.create_group(GROUP, TOPIC, PartitionIndex(0), GroupConfig::default());
     created.unwrap();
     log.append(GROUP, vec![entry], Some(hard_state)).unwrap();
     assert!(log.flush().await);
+
     // A journal record only stores a commit index for entries written before it. So write another.
     let voted = HardState {
         vote: 1,
@@ -87,6 +90,7 @@ fn a_transaction_that_is_settled_during_a_start_stays_open() {
             ..LogOptions::default()
         };
         rt.create_dir_all(&options.dir).await.unwrap();
+
         let journals = [JournalId(1)];
         let share = async |before: &[JournalId], epoch: u32| {
             let scanned = scan(&rt, &options.dir, before).await.unwrap();
@@ -94,6 +98,7 @@ fn a_transaction_that_is_settled_during_a_start_stays_open() {
                 .split_by_core(&journals, epoch, |_| CoreId(0))
                 .remove(0)
         };
+
         let empty = share(&[], 1).await;
         let log = Log::open(
             rt.clone(),

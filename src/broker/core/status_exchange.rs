@@ -76,6 +76,7 @@ pub(super) fn handle_lookup_request(core: &Rc<Core>, reply_to: ReplyTo, query: B
     let handler = core
         .published_status
         .with(|published| published.lookup_handler.clone());
+
     core.rt.spawn(async move {
         let body = match handler {
             Some(handler) => handler(query).await,

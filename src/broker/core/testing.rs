@@ -76,6 +76,7 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
     let scanned = scan(&rt, dir, &[]).await.unwrap();
     let journals = [JournalId(1), JournalId(2)];
     let mut shares = scanned.split_by_core(&journals, 1, |group| core_of(group.group, CORES));
+
     let sent = SentFrames::new(Vec::new());
     let mut endpoints = build_mesh(CORES, 1);
     let mut setup = || BrokerSetup {
@@ -102,8 +103,10 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
         scan_incomplete: false,
         metadata_expected: false,
     };
+
     let opened = OpenedBroker::open(rt, setup()).await.unwrap();
     let core = opened.serve().await.unwrap();
+
     let second = Shared::new(Some(setup()));
     CoreFixture {
         core,
@@ -182,6 +185,7 @@ impl CoreFixture {
             .with(Option::take)
             .expect("it starts once");
         let rt = self.core.rt.host().runtime(CoreId(1));
+
         let (done, outcome) = oneshot();
         rt.clone().spawn(async move {
             let opened = OpenedBroker::open(rt, setup).await.unwrap();
@@ -202,6 +206,7 @@ impl CoreFixture {
                 moving: None,
             });
         let partitions: Vec<PartitionRegistration> = partitions.collect();
+
         self.core.shard.with(|shard| {
             for partition in &partitions {
                 let leadership = Leadership {
@@ -220,6 +225,7 @@ impl CoreFixture {
                 .image_mut()
                 .apply(&MetadataRecord::TopicCreated(created));
         });
+
         let keys = partitions.iter().map(|partition| PartitionKey {
             topic: TOPIC,
             partition: partition.index,
@@ -248,6 +254,7 @@ impl CoreFixture {
             voters: replicas.clone(),
             learners: Vec::new(),
         };
+
         let created = topic(name, replicas);
         // Before the metadata is complete, a new replica may be one that has left.
         self.publish_metadata([
@@ -296,6 +303,7 @@ impl CoreFixture {
             peer.step(now, ConsensusInput::Peer(message), &mut outputs);
         }
         peer.flush(now, &mut outputs);
+
         while !outputs.is_empty() {
             for output in std::mem::take(&mut outputs) {
                 match output {

@@ -28,6 +28,7 @@ pub(super) async fn run(core: Rc<Core>) {
     let mut controller_move = ControllerMove::default();
     loop {
         core.rt.sleep(ROUND_INTERVAL).await;
+
         let unreachable_nodes: Vec<NodeId> = core.view(|view| {
             let unreachable_nodes = view.status.unreachable_nodes();
             let unreachable_nodes = unreachable_nodes
@@ -39,7 +40,9 @@ pub(super) async fn run(core: Rc<Core>) {
         } else {
             query_witnesses(&core, &unreachable_nodes).await
         };
+
         move_controller_if_needed(&core, &mut controller_move, &reports);
+
         let mut witnessed = MergedWitnessReports::default();
         for (_, report) in reports {
             witnessed.add(report);
@@ -71,6 +74,7 @@ fn move_controller_if_needed(
         };
         controller_move.choose_successor(view.now(), voters, reports)
     });
+
     if let Some(successor) = successor {
         let group = GroupId::METADATA;
         let node = successor.node;

@@ -23,11 +23,13 @@ fn set_up_cluster(bench: &CoreFixture, level: u16) -> (Broker, PartitionKey) {
         supported_levels: 2..=LEVEL_OF_SAFETY_RULES,
         ..NodeRegistration::default()
     };
+
     let name = LEVEL_FEATURE.to_owned();
     let mut records: Vec<MetadataRecord> =
         (1..=3).map(|id| MetadataRecord::Node(node(id))).collect();
     records.push(MetadataRecord::Voters((1..=3).map(member).collect()));
     records.push(MetadataRecord::Feature { name, level });
+
     for record in records {
         let _ = bench
             .core
@@ -54,6 +56,7 @@ async fn act_as_witness(bench: &CoreFixture, led: Option<&[GroupId]>) {
             .collect(),
         metadata_end: 0,
     };
+
     for _ in 0..30 {
         bench.core.rt.sleep(Duration::from_millis(100)).await;
         for (node, frame) in bench.take_sent() {
@@ -81,15 +84,18 @@ fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
     check(3, |bench| async move {
         let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
         let group = bench.core.view(|view| view.group_of(key)).unwrap();
+
         broker.set_peer_reachable(TWO, false);
         act_as_witness(&bench, Some(&[group])).await;
         let route = broker.route(key);
         assert_eq!(route.leadership, led_by_two());
         assert!(route.offline.is_empty() && !route.out_of_sync.contains(&TWO));
         assert!(broker.is_node_up(TWO) && !broker.can_reach(TWO) && !broker.is_cut_off());
+
         // Node 2 has resigned.
         act_as_witness(&bench, Some(&[])).await;
         assert_eq!(broker.route(key).leadership.leader, None);
+
         // Node 2 has died.
         act_as_witness(&bench, None).await;
         let route = broker.route(key);
@@ -104,9 +110,11 @@ fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
         let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
         let group = bench.core.view(|view| view.group_of(key)).unwrap();
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, false));
+
         broker.set_peer_reachable(TWO, false);
         act_as_witness(&bench, Some(&[group, GroupId::METADATA])).await;
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (TWO, true));
+
         broker.set_peer_reachable(THREE, false);
         act_as_witness(&bench, Some(&[group])).await;
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, true));
@@ -147,6 +155,7 @@ fn a_witness_reports_only_on_nodes_that_it_reaches() {
                 other => panic!("{other:?}"),
             }
         };
+
         let report = query();
         let led: Vec<_> = report
             .led_groups
@@ -157,6 +166,7 @@ fn a_witness_reports_only_on_nodes_that_it_reaches() {
             (report.reachable_nodes, led),
             (vec![TWO], vec![led_by_two()])
         );
+
         broker.set_peer_reachable(TWO, false);
         let report = query();
         assert!(report.reachable_nodes.is_empty() && report.led_groups.is_empty());

@@ -159,6 +159,7 @@ impl Cursor {
         {
             return false;
         }
+
         self.watch.threshold_bytes = threshold_bytes;
         true
     }

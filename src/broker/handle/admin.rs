@@ -30,8 +30,10 @@ impl Broker {
             }
             _ => None,
         };
+
         self.check_feature_level(request.without_envelope()).await?;
         let reply = controller::send_admin_request(&self.0, request, wait_max).await?;
+
         if let Some(incarnation) = local_incarnation {
             config_file::report_settings(&self.0, incarnation).await;
         }
@@ -60,6 +62,7 @@ impl Broker {
             AdminRequest::Mirror(_) => check_mirror_level,
             _ => return Ok(()),
         };
+
         if self.image(check).is_err() {
             // The upgrade may just have been finalized through another node.
             self.catch_up_metadata().await;
@@ -106,10 +109,12 @@ impl Broker {
             let id = i64::MAX - (self.0.rt.random() >> 2).cast_signed();
             return Ok((ProducerId(id), ProducerEpoch(0)));
         }
+
         loop {
             if let Some(id) = self.0.producer_ids.with(|ids| ids.next()) {
                 return Ok((id, ProducerEpoch(0)));
             }
+
             let block = self.admin(AdminRequest::ReserveProducerIds, PRODUCER_IDS_WAIT_MAX);
             let AdminReply::ProducerIds(block) = block.await? else {
                 unreachable!("a reservation is answered by a block")

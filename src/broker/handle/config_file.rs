@@ -28,6 +28,7 @@ pub(super) async fn report_settings(core: &Rc<Core>, incarnation: u64) {
     if try_report(core, &report).await {
         return;
     }
+
     let task_core = Rc::clone(core);
     core.rt.spawn(async move {
         loop {
@@ -49,12 +50,14 @@ async fn try_report(core: &Rc<Core>, report: &ConfigFileReport) -> bool {
         // Ignore the reply, because the image shows whether the report is recorded.
         drop(controller::send_admin_request(core, request, REPORT_WAIT_MAX).await);
     }
+
     let image = image();
     let is_recorded =
         image.is_local_file_recorded() && plan_config_file_report(&image, report).is_empty();
     if !is_recorded || image.cluster_settings().is_none() {
         return false;
     }
+
     for warning in image.overridden_setting_warnings() {
         tracing::warn!(node = core.node.0, "{warning}");
     }

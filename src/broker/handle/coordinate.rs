@@ -137,6 +137,7 @@ impl Broker {
         if is_write && super::produce::write_refusal(core).is_some() {
             return Err(Error::Unavailable);
         }
+
         let (group, owner) =
             route(core, partition).map_err(|error| to_coordinator_error(&error))?;
         if let Some(peer_request) = to_peer_request(group, &request)
@@ -154,6 +155,7 @@ impl Broker {
                 _ => Err(Error::NotCoordinator),
             };
         }
+
         // A reply may take minutes, as in a rebalance. It gets its own slot, so that the
         // coordinator can confirm the request at once and free the mesh credit.
         let (reply_to, receiver) = core.open_slot();
@@ -173,6 +175,7 @@ impl Broker {
             None => return Err(Error::NotCoordinator),
         }
         drop(credits);
+
         let outcome = corelog_rt::timeout(&core.rt, wait_max, receiver).await;
         drop(guard);
         match outcome {
@@ -223,6 +226,7 @@ impl Broker {
         if let Some(partition) = self.find_coordinator_partition(kind, key) {
             return Ok(partition);
         }
+
         self.create_internal_topic(kind).await?;
         self.find_coordinator_partition(kind, key)
             .ok_or(Error::Unavailable)
@@ -253,6 +257,7 @@ impl Broker {
             topics: vec![topic],
             validate_only: false,
         };
+
         match self.admin(request, CREATE_WAIT_MAX).await {
             // Ignore the topic's outcome. If another connection was faster, the topic exists or
             // soon will.

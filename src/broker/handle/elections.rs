@@ -27,6 +27,7 @@ impl Broker {
         let Some(group) = self.0.view(|view| routing::electable_group(view, key)) else {
             return false;
         };
+
         let now = self.0.rt.now();
         let shard = &self.0.shard;
         let since = shard.with(|shard| shard.leaders_mut().awaited_since(group, now));
@@ -69,17 +70,20 @@ impl Broker {
         if !witness::is_supported(core) {
             return true;
         }
+
         let all_accounted_for = async {
             let mut silent_nodes = core.other_nodes();
             silent_nodes.retain(|node| core.can_reach(*node));
             let reports = witness::query_witnesses(core, &[]).await;
             silent_nodes.retain(|node| reports.iter().all(|(responder, _)| responder != node));
+
             // This core's connections may close before those of the metadata core, which decides
             // which nodes are unreachable.
             while silent_nodes.iter().any(|node| core.can_reach(*node)) {
                 core.rt.sleep(REACHABILITY_POLL_INTERVAL).await;
             }
         };
+
         timeout(&core.rt, wait_max, all_accounted_for).await.is_ok()
     }
 }

@@ -151,12 +151,14 @@ impl Fetcher {
         // The timer starts only if the fetch has to wait.
         let expired = async { rt.sleep(deadline.since(rt.now())).await };
         let mut wait_end = pin!(or(expired, interrupted));
+
         loop {
             let may_go_on = self.wait(bytes_min, wait_end.as_mut()).await;
             let read = self.read(options, memory, Some(bytes_min)).await;
             if !may_go_on || read.ends_wait || read.bytes >= bytes_min || rt.now() >= deadline {
                 return read.credit;
             }
+
             self.with_cursors(CursorSet::release_batches);
         }
     }

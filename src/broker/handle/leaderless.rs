@@ -30,6 +30,7 @@ impl Broker {
             Some((partition.group, nodes.collect::<Vec<_>>()))
         });
         let (group, nodes) = assignment.ok_or(Error::UnknownPartition)?;
+
         let mut survey = LeaderlessPartition::default();
         let mut candidates = Vec::new();
         for node in nodes {
@@ -67,6 +68,7 @@ impl Broker {
                 Err(_) => survey.silent_nodes.push(node),
             }
         }
+
         survey.rank_replicas(candidates);
         Ok(survey)
     }
@@ -93,6 +95,7 @@ impl Broker {
         let Ok(group) = self.0.view(|view| view.group_of(key)) else {
             return false;
         };
+
         let state = self
             .inspect_remaining(group, remaining, ReplicaInspection::Scrub)
             .await;
@@ -111,6 +114,7 @@ impl Broker {
             if numbering == OffsetNumbering::Keep || image.feature_level() < LEVEL_OF_OFFSET_JUMPS {
                 return None;
             }
+
             image
                 .topic(key.topic)?
                 .offset_floor_after_recovery(key.partition, end_of(remaining))
@@ -141,6 +145,7 @@ impl Broker {
             partition: key.partition,
             replica: remaining.map_or(empty, |remaining| remaining.replica),
         });
+
         match self.admin(request.on_behalf_of(caller), wait_max).await? {
             AdminReply::Done(outcomes) => outcomes.into_iter().next().unwrap_or(Ok(())),
             _ => unreachable!("a forced reconfiguration gets a list of outcomes"),

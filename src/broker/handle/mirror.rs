@@ -44,6 +44,7 @@ impl Broker {
         let outcome_count = parts.iter().map(MirrorPart::outcome_count).sum();
         let mut batches = SubmittedProduce::new(&self.0, now + timeout, outcome_count);
         let refusal = write_refusal(&self.0);
+
         let mut by_core: BTreeMap<CoreId, (PartIndexes, Vec<_>)> = BTreeMap::new();
         let mut sent = Vec::new();
         let mut next_index = 0_usize;
@@ -56,6 +57,7 @@ impl Broker {
                 end: part.batches.last().map(|(last, _)| last.next_offset()),
                 log_start: part.log_start,
             });
+
             let routed = match &refusal {
                 Some(reason) => Err(Error::ReadOnly(reason.clone())),
                 None => route(&self.0, part.key),
@@ -71,6 +73,7 @@ impl Broker {
                     .extend(part_indexes.map(|index| (index, error.clone()))),
             }
         }
+
         for (owner, (indexes, items)) in by_core {
             let request = ShardMirrorRequest {
                 holder: holder.clone(),
@@ -83,6 +86,7 @@ impl Broker {
                 .await;
             batches.pending_replies.push((indexes, receiver));
         }
+
         SubmittedMirror {
             batches,
             parts: sent,
@@ -95,6 +99,7 @@ impl Broker {
     pub async fn finish_mirror(&self, submitted: SubmittedMirror) -> Outcomes<MirrorLogRange> {
         let batch_outcomes = submitted.batches.outcomes().await;
         let mut batch_outcomes = batch_outcomes.into_iter();
+
         let mut outcomes = Vec::new();
         let mut trimmed_parts = Vec::new();
         let mut trims = Vec::new();
@@ -120,6 +125,7 @@ impl Broker {
             }
             outcomes.push(ends);
         }
+
         if !trims.is_empty() {
             for ((index, end), start) in trimmed_parts
                 .into_iter()
@@ -128,6 +134,7 @@ impl Broker {
                 outcomes[index] = start.map(|log_start| MirrorLogRange { log_start, end });
             }
         }
+
         outcomes
     }
 
@@ -142,6 +149,7 @@ impl Broker {
             ShardReply::MirrorStatuses(outcomes) => outcomes,
             _ => unreachable!("a roles request is answered by roles"),
         };
+
         scatter(
             &self.0,
             keyed.collect(),

@@ -29,6 +29,7 @@ impl Broker {
             ShardReply::ListOffsets(outcomes) => outcomes,
             _ => unreachable!("an offsets request is answered by offsets"),
         };
+
         scatter(
             &self.0,
             keyed.collect(),
@@ -52,6 +53,7 @@ impl Broker {
                 _ => Err(Error::TimedOut),
             };
         }
+
         let part = ListOffsetPart {
             key,
             leader_epoch: None,
@@ -80,6 +82,7 @@ impl Broker {
             ShardReply::EpochEnds(outcomes) => outcomes,
             _ => unreachable!("an epochs request is answered by epochs"),
         };
+
         scatter(
             &self.0,
             keyed.collect(),
@@ -96,6 +99,7 @@ impl Broker {
         if let Err(error) = wait_for_permit(&self.0).await {
             return parts.iter().map(|_| Err(error.clone())).collect();
         }
+
         let keyed = parts.into_iter().map(|part| {
             (part.key, move |group| TrimItem {
                 group,
@@ -106,6 +110,7 @@ impl Broker {
             ShardReply::Trim(outcomes) => outcomes,
             _ => unreachable!("a trim request is answered by log starts"),
         };
+
         scatter(&self.0, keyed.collect(), ShardRequest::Trim, unpack_reply).await
     }
 
@@ -119,6 +124,7 @@ impl Broker {
             ShardReply::DescribeProducers(outcomes) => outcomes,
             _ => unreachable!("a producers request is answered by producers"),
         };
+
         scatter(
             &self.0,
             keyed.collect(),
@@ -141,6 +147,7 @@ impl Broker {
                 _ => unreachable!("a sizes request is answered by sizes"),
             }
         }
+
         node_sizes.cold_sort_by_key(|size| size.key);
         Ok(node_sizes)
     }

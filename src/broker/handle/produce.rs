@@ -63,6 +63,7 @@ impl Broker {
         let now = self.0.rt.now();
         let mut submitted =
             SubmittedProduce::new(&self.0, now + request.timeout, request.parts.len());
+
         // Send at once where the mesh has a credit, and wait for the other cores afterwards.
         let mut blocked = Vec::new();
         submitted.split_by_core(
@@ -78,6 +79,7 @@ impl Broker {
                 None => blocked.push((owner, indexes, core_request)),
             },
         );
+
         if !blocked.is_empty() {
             // Boxed, so that the future of each request stays small.
             Box::pin(async {
@@ -92,6 +94,7 @@ impl Broker {
             })
             .await;
         }
+
         submitted
     }
 
@@ -140,6 +143,7 @@ impl SubmittedProduce {
             wait: now..deadline,
             items: SmallVec::from_buf([item]),
         };
+
         let mut by_core: Vec<(CoreId, PartIndexes, ShardProduceRequest)> = Vec::new();
         for (index, part) in request.parts.into_iter().enumerate() {
             let ProducePart {
@@ -159,6 +163,7 @@ impl SubmittedProduce {
                     continue;
                 }
             };
+
             let item = ProduceItem {
                 group,
                 verified,
@@ -177,6 +182,7 @@ impl SubmittedProduce {
                 }
             }
         }
+
         for (owner, indexes, core_request) in by_core {
             send(self, owner, indexes, core_request);
         }
@@ -197,13 +203,16 @@ impl SubmittedProduce {
                 Ok(None) => Err(Error::Stopping),
                 Err(_) => Err(Error::TimedOut),
             };
+
             outcomes.resize(self.part_count, None);
             store_outcomes(&mut outcomes, indexes, reply);
         }
+
         outcomes.resize(self.part_count, None);
         for (index, error) in self.refused {
             outcomes[index] = Some(Err(error));
         }
+
         outcomes
             .into_iter()
             .map(|outcome| outcome.expect("every part was refused or sent"))

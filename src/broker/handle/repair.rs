@@ -27,11 +27,13 @@ impl Broker {
         let Some(leaderless) = self.leaderless_recovering_groups() else {
             return true;
         };
+
         for (group, voters) in leaderless {
             let mut state_losses = BTreeMap::new();
             for voter in &voters {
                 state_losses.insert(voter.id, self.query_state_loss(voter.node, group).await);
             }
+
             let configuration = Configuration {
                 voters,
                 ..Configuration::default()
@@ -40,6 +42,7 @@ impl Broker {
                 return true;
             }
         }
+
         false
     }
 
@@ -74,6 +77,7 @@ impl Broker {
                 _ => StateLoss::Everything,
             };
         }
+
         let owner = peers::remote_owner(&self.0, node, group);
         let call = peers::call_node(
             &self.0,
@@ -91,12 +95,14 @@ impl Broker {
         {
             return StateLoss::Nothing;
         }
+
         // A node reports no remaining replica both for a failed and for a lost one. An inspection
         // distinguishes them, but version 0.1.0 doesn't support it.
         let has_state = peers::supports_call(&self.0, node, Call::InspectReplica)
             && inspect::inspect_replica(&self.0, node, group, ReplicaInspection::State)
                 .await
                 .is_none_or(|state| state.has_state);
+
         match remaining {
             Some(replica) => state_loss_of(&replica, has_state),
             None if has_state => StateLoss::Nothing,
@@ -134,6 +140,7 @@ mod tests {
                 ..Configuration::default()
             },
         };
+
         Some(if is_inspection {
             PeerResponse::Inspected(Some(InspectionResult {
                 has_state: !lost?.includes_votes(),
@@ -152,6 +159,7 @@ mod tests {
         check(3, move |bench| async move {
             let group = bench.create_replicated("t").1.group;
             let core = &bench.core;
+
             let node = |id| NodeRegistration {
                 id: NodeId(id),
                 cores: 1,
@@ -166,6 +174,7 @@ mod tests {
                     .conditions_mut()
                     .apply(group, ConditionEvent::LossDetected(StateLoss::Votes))
             });
+
             let broker = Broker(core.clone());
             let awaits = Shared::new(None);
             let outcome = awaits.clone();
@@ -173,6 +182,7 @@ mod tests {
                 let awaits = broker.awaits_repair().await;
                 outcome.with(|outcome| *outcome = Some(awaits));
             });
+
             while awaits.with(|awaits| awaits.is_none()) {
                 core.rt.sleep(Duration::from_millis(10)).await;
                 bench.respond_by_request(|node, request| {
@@ -184,6 +194,7 @@ mod tests {
                     }
                 });
             }
+
             assert_eq!(awaits.with(|awaits| *awaits), Some(expected), "{others:?}");
         });
     }
@@ -193,6 +204,7 @@ mod tests {
         let intact = Some(StateLoss::Nothing);
         let unflushed = Some(StateLoss::Records);
         let lost = Some(StateLoss::Votes);
+
         check_awaits([intact, intact], true);
         check_awaits([intact, None], true);
         check_awaits([unflushed, unflushed], true);

@@ -34,6 +34,7 @@ impl Broker {
                 _ => unreachable!("a request for the tier status is answered by that status"),
             }
         }
+
         status
             .partitions
             .cold_sort_by_key(|partition| partition.key);

@@ -31,6 +31,7 @@ impl Broker {
             ShardReply::TransactionStatuses(outcomes) => outcomes,
             _ => unreachable!("a request for transaction statuses gets them as its reply"),
         };
+
         scatter(
             &self.0,
             keyed.collect(),

@@ -106,10 +106,12 @@ impl<T> OpenRequests<T> {
             slot.replace(outcome).is_none(),
             "an item completes only once"
         );
+
         request.pending_count -= 1;
         if request.pending_count > 0 {
             return None;
         }
+
         let request = self.0.remove(id.request_id)?;
         // `collect` reuses the vector's allocation.
         let outcomes = request
@@ -132,9 +134,11 @@ mod tests {
         let mut requests: OpenRequests<u8> = OpenRequests::default();
         let reply_to = ReplyTo::local(CoreId(1), 9);
         let request_id = requests.open(reply_to, 2);
+
         let second =
             requests.complete_item(RequestItemId::new(request_id, 1), Err(Error::TimedOut));
         assert!(second.is_none());
+
         let (to, outcomes) = requests
             .complete_item(RequestItemId::new(request_id, 0), Err(Error::DiskFull))
             .unwrap();

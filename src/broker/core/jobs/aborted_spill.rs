@@ -29,6 +29,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: SpillAbortedJob) {
             "remove old files of aborted transactions: {error}"
         );
     }
+
     let mut written = None;
     if let Some((file, bytes)) = put {
         // A failed write is retried later, and the transactions stay in memory until then. The
@@ -47,6 +48,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: SpillAbortedJob) {
             }
         }
     }
+
     core.run(|shard, effects| {
         shard.with_replica(group, effects, |replica, _| replica.finish_spill(written))
     });
@@ -71,6 +73,7 @@ pub(super) async fn add_aborted_transactions(
 ) -> Result<SpillLookupOutcome> {
     let mut loaded_files = LoadedSpillFiles::new();
     let end = fetched.next_offset().unwrap_or(item.offset);
+
     loop {
         // A fetch reads an aborted batch, and waits for a spill file. Meanwhile compaction removes
         // that batch, and the partition drops the transaction. Without this check, the fetch would
@@ -80,6 +83,7 @@ pub(super) async fn add_aborted_transactions(
         {
             return Ok(SpillLookupOutcome::Outdated(fetched));
         }
+
         // Look up again in each round, because more transactions may have been spilled meanwhile.
         let lookup = core.shard.with(|shard| {
             let reader = shard.reader(item.group)?;
@@ -94,10 +98,12 @@ pub(super) async fn add_aborted_transactions(
                 names
             }
         };
+
         for name in missing {
             if loaded_files.contains_key(&name) {
                 continue;
             }
+
             let file = core.log.read_spill_file(item.group, name).await;
             let file = file.map_err(|error| Error::Storage(error.to_string()))?;
             // A file that is gone covered only deleted or compacted records. The next round checks

@@ -54,6 +54,7 @@ pub(super) async fn run(core: &Rc<Core>, job: DeadLettersJob) {
         letters,
         failures,
     } = job.letters;
+
     let mut remaining = letters.as_slice();
     if let Err(error) = write_letters(core, &key, &mut remaining).await
         && failures == FAILURES_BEFORE_WARNING
@@ -66,6 +67,7 @@ pub(super) async fn run(core: &Rc<Core>, job: DeadLettersJob) {
             "cannot write dead letters yet, and will retry: {error}"
         );
     }
+
     let count = letters.len() - remaining.len();
     let event = || CoordinatorEvent::DeadLettersWritten {
         key: key.clone(),
@@ -95,6 +97,7 @@ async fn write_letters(
             return Ok(());
         }
     };
+
     while let Some(first) = remaining.first() {
         let originals = if copies_records {
             read_originals(core, source_partition(key), first.offset).await?
@@ -104,6 +107,7 @@ async fn write_letters(
         let packed = destination.pack(remaining, &originals, core.log.timestamp_now());
         // Free the original records before waiting for the append.
         drop(originals);
+
         let (done, rest) = remaining.split_at(packed.count);
         if let Some(batch) = packed.batch {
             match append_at_leader(core, destination.partition, batch).await {
@@ -114,6 +118,7 @@ async fn write_letters(
                 appended => appended?,
             }
         }
+
         if let Some((count, reason)) = packed.refused {
             log_dropped_letters(
                 core,
@@ -123,8 +128,10 @@ async fn write_letters(
                 &format!("the topic can't take them: {reason}"),
             );
         }
+
         *remaining = rest;
     }
+
     Ok(())
 }
 
@@ -136,6 +143,7 @@ async fn prepare_topic(core: &Rc<Core>, key: &SharePartitionKey) -> Result<DeadL
     if let ready @ DeadLetterPlan::Write { .. } = current_plan() {
         return Ok(ready);
     }
+
     // Dropping letters is irreversible, and the topic or a setting may have been added a moment
     // ago. So confirm the metadata first.
     wait_for_permit(core).await?;
@@ -143,6 +151,7 @@ async fn prepare_topic(core: &Rc<Core>, key: &SharePartitionKey) -> Result<DeadL
         DeadLetterPlan::CreateTopic(topic) => topic,
         other => return Ok(other),
     };
+
     let request = AdminRequest::CreateTopics {
         topics: vec![topic],
         validate_only: false,
@@ -152,6 +161,7 @@ async fn prepare_topic(core: &Rc<Core>, key: &SharePartitionKey) -> Result<DeadL
     else {
         unreachable!("a request to create topics gets the created topics as its reply")
     };
+
     match outcomes.into_iter().find_map(Result::err) {
         None => Ok(current_plan()),
         Some(Error::Cluster(error)) if error.kind == ErrorKind::TopicExists => Ok(current_plan()),
@@ -190,6 +200,7 @@ async fn read_originals(
             PeerResponse::Records(read) => read,
             _ => Err(Error::TimedOut),
         };
+
     let next = Offset(offset.0 + 1);
     match read {
         Ok(batches) => {

@@ -28,6 +28,7 @@ pub(crate) fn spawn(core: &Rc<Core>, job: Job) {
     let Some(gate_guard) = core.gate.enter() else {
         return refuse_job(core, job);
     };
+
     let task_core = Rc::clone(core);
     core.rt.spawn(async move {
         match job {
@@ -93,6 +94,7 @@ fn refuse_job(core: &Core, job: Job) {
         Job::ReportHealth(reply_to) => (reply_to, health::shutdown_report()),
         _ => return,
     };
+
     core.deliver_reply(reply_to, reply);
 }
 

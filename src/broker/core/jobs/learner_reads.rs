@@ -49,6 +49,7 @@ pub(super) async fn read_from_learners(
     if core.shard.with(|shard| shard.learners(group).is_empty()) {
         return Ok(earliest);
     }
+
     // Retry, because a connection may not be open yet, and a disk error may be transient.
     for _ in 0..REPAIR_ATTEMPTS_MAX {
         let batches = read_from_any_learner(core, group, lost.clone()).await?;
@@ -60,6 +61,7 @@ pub(super) async fn read_from_learners(
         }
         core.rt.sleep(RETRY_DELAY).await;
     }
+
     // The learners may lack only the start. Steps double until one reaches records, and then halve.
     let mut lacking = lost.start;
     while earliest.from.0 - lacking.0 > 1 {
@@ -75,6 +77,7 @@ pub(super) async fn read_from_learners(
             };
         }
     }
+
     Ok(earliest)
 }
 
@@ -89,6 +92,7 @@ async fn read_from_any_learner(
         if core.is_shutting_down() {
             return Err(CoordinatorLogError::Stopping);
         }
+
         let Some(received) = read_batches(core, learner.node, group, wanted.start).await else {
             silent_node = silent_node.or(learner.must_respond.then_some(learner.node));
             continue;
@@ -102,6 +106,7 @@ async fn read_from_any_learner(
             return Ok(usable);
         }
     }
+
     match silent_node {
         Some(node) => Err(CoordinatorLogError::SilentLearner {
             node,
@@ -148,6 +153,7 @@ async fn read_batches(
             _ => return None,
         }
     }
+
     let received = received.freeze();
     let complete = iter_batches(&received).map_while(Result::ok);
     Some(Vec::from_iter(

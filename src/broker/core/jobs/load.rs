@@ -42,6 +42,7 @@ pub(crate) async fn run(core: &Rc<Core>, mut job: LoadCoordinatorJob) {
     if job.is_retry {
         core.rt.sleep(RETRY_INTERVAL).await;
     }
+
     let mut last_logged = String::new();
     let mut is_restored = false;
     while !core.is_shutting_down() {
@@ -58,6 +59,7 @@ pub(crate) async fn run(core: &Rc<Core>, mut job: LoadCoordinatorJob) {
                 Err(error) => LoadAction::Failed(error),
             }
         };
+
         let failure = match action {
             LoadAction::Finish => return,
             LoadAction::Read(read, end) => read_and_replay(core, &mut job, read, end).await.err(),
@@ -96,6 +98,7 @@ async fn read_and_replay(
         BatchRead::Ready(chunks) => chunks,
         BatchRead::Disk(plan) => plan.run(&core.log).await?,
     };
+
     if chunks.is_empty() {
         job.from = end;
         return Ok(());
@@ -119,6 +122,7 @@ async fn replay_batches(
             })?;
             core.run(|shard, effects| replay_batch(shard, job, &header, batch, effects));
             job.from = header.next_offset();
+
             slice_bytes += batch.len();
             if slice_bytes >= SLICE_BYTES {
                 slice_bytes = 0;
@@ -140,6 +144,7 @@ fn next_action(
         return LoadAction::Finish;
     };
     job.from = from;
+
     let replica = shard.view().replicas.get(&job.group);
     let end = replica.map_or(from, |replica| replica.partition().high_watermark());
 
@@ -149,6 +154,7 @@ fn next_action(
             Err(error) => LoadAction::Failed(error.into()),
         };
     }
+
     // An earlier instance of the coordinator may have left records that are still to be committed.
     if end < job.until {
         return LoadAction::Wait(if log.is_waiting_for_space() {
@@ -157,6 +163,7 @@ fn next_action(
             COMMIT_POLL_INTERVAL
         });
     }
+
     shard.with_coordinator(job.group, effects, |hosted, cx| hosted.finish_loading(cx));
     LoadAction::Finish
 }

@@ -40,6 +40,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: WriteMarkersJob) {
     if !write_all_markers(core, &job, is_current).await {
         return;
     }
+
     let marked = || {
         CoordinatorEvent::MarkersWritten(WrittenMarkers {
             transactional_id: job.mark.transactional_id.clone(),
@@ -65,6 +66,7 @@ async fn write_all_markers(
     let mut done: BTreeSet<PartitionKey> = BTreeSet::new();
     let mut backoff = RETRY_BACKOFF_MIN;
     let mut has_warned = false;
+
     // Check the instance before each attempt. The older protocol keeps the producer's epoch, so a
     // marker that arrives after the next instance's marker would end the producer's next
     // transaction.
@@ -79,6 +81,7 @@ async fn write_all_markers(
                 _ => continue,
             }
         }
+
         let outcomes = scatter::write_markers(core, parts.clone()).await;
         done.extend(parts.iter().map(|part| part.key));
         let Some(failed) = markers_to_retry(core, id, parts, outcomes) else {
@@ -91,6 +94,7 @@ async fn write_all_markers(
         for (part, _) in &failed {
             done.remove(&part.key);
         }
+
         if let Some((part, error)) = failed.first() {
             if backoff == RETRY_BACKOFF_MAX && !std::mem::replace(&mut has_warned, true) {
                 let partition = core.view(|view| partition_label(view.image, part.key));
@@ -104,6 +108,7 @@ async fn write_all_markers(
             backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
         }
     }
+
     false
 }
 
@@ -171,6 +176,7 @@ fn markers_to_retry(
             Err(error) => failed.push((part, error)),
         }
     }
+
     Some(failed)
 }
 
@@ -191,6 +197,7 @@ pub(super) async fn notify_coordinator(
             hosted.warn_write_blocked(&error);
             return false;
         }
+
         shard.with_coordinator(group, effects, |hosted, cx| hosted.step(make_event(), cx));
         true
     };

@@ -48,6 +48,7 @@ fn recreate_topic(bench: &CoreFixture) {
         }],
         configs: Default::default(),
     };
+
     bench.core.shard.with(|shard| {
         if shard.image().topic(TOPIC).is_some() {
             for record in [
@@ -91,8 +92,10 @@ fn check_marked(old_outcome: Result<ProducedBatch, Error>, trigger: NodeId) {
                 .core
                 .run(|shard, effects| shard.handle_update_applied(CoreId(1), version, effects));
         }
+
         bench.add_topic_led_by(&[OLD_LEADER.0]);
         set_leader(&bench, GroupId::METADATA, CONTROLLER);
+
         let ended = Shared::new(None);
         let is_marked = Shared::new(false);
         let core = Rc::clone(&bench.core);
@@ -101,6 +104,7 @@ fn check_marked(old_outcome: Result<ProducedBatch, Error>, trigger: NodeId) {
             let is_done = write_all_markers(&core, &abort_job(), || true).await;
             end.with(|end| *end = Some(is_done));
         });
+
         let quorum = QuorumStatus {
             leader: CONTROLLER,
             epoch: LeaderEpoch(1),
@@ -122,6 +126,7 @@ fn check_marked(old_outcome: Result<ProducedBatch, Error>, trigger: NodeId) {
                 })
             });
         }
+
         assert_eq!(ended.with(|ended| *ended), Some(true));
         assert!(is_marked.with(|is_marked| *is_marked));
     });

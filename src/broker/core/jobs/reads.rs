@@ -60,6 +60,7 @@ async fn complete_read(
                 plan
             }
         };
+
         // The plan begins at the local start if the bucket has no batch from the requested offset.
         let local_item = FetchItem {
             offset: plan.from,
@@ -103,7 +104,9 @@ async fn read_partition(
         } => (fetched, plan, Some(compacted)),
         PartitionRead::NeedsDisk { fetched, plan } => (fetched, plan, None),
     };
+
     let _turn = wait_for_disk_turn(core, reply_to, item.group).await?;
+
     // The loop repeats only if a segment is compacted for the first time during the read.
     loop {
         let compacted = match compacted_at_read.take() {
@@ -114,6 +117,7 @@ async fn read_partition(
                     core.shard
                         .with(|shard| map_read_error(shard, item.group, from, &error))
                 })?;
+
                 // The plan may end earlier, before corrupt records. The next fetch must then get
                 // their error, and not wait as at the partition's end.
                 let read_end = fetched.read_end(isolation);
@@ -125,6 +129,7 @@ async fn read_partition(
                 core.log.compacted_end(item.group)
             }
         };
+
         match aborted_spill::add_aborted_transactions(core, item, isolation, fetched, compacted)
             .await?
         {
@@ -148,6 +153,7 @@ pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
             } => (group, Some(time), offsets),
             OffsetLookup::MaxTimestamp { group, offsets } => (group, None, offsets),
         };
+
         let outcome = look_up_offset(core, reply_to, group, time, offsets.clone()).await;
         (
             outcome,
@@ -167,6 +173,7 @@ pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
             }),
     )
     .await;
+
     core.deliver_reply(reply_to, ShardReply::ListOffsets(outcomes));
 }
 
@@ -183,6 +190,7 @@ async fn look_up_offset(
         Some(time) => core.log.offset_at_time_within(group, time, offsets).await,
         None => core.log.max_timestamp_within(group, offsets).await,
     };
+
     core.shard.with(|shard| match result {
         Ok(None) => Ok(OffsetLookupResult::NONE),
         Ok(Some((offset, timestamp))) => Ok(OffsetLookupResult {

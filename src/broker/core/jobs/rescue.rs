@@ -40,11 +40,13 @@ pub(crate) async fn run(core: &Rc<Core>, job: RescueJob) {
         }
         core.rt.sleep(POLL_INTERVAL).await;
     }
+
     // Try at least once, even during a shutdown: the coordinator's state exists only in this job.
     while let Err(error) = try_rescue(core, &job).await {
         if core.is_shutting_down() {
             return;
         }
+
         let message = error.to_string();
         if message != last_logged {
             let partition = core.view(|view| view.label(job.group));
@@ -65,14 +67,17 @@ async fn try_rescue(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorL
     let Some((path, term)) = core.shard.with(|shard| shard.rescue_path_and_term(group)) else {
         return Ok(());
     };
+
     // An earlier attempt or start has written the file, and the old log may be gone already.
     if let Some(saved) = read_rescue_file(core, &path).await? {
         return reset_log_unless_stopping(core, group, saved.term.max(term)).await;
     }
+
     let Some(intact) = collect_intact_records(core, job).await? else {
         // The next start tries again, with the old log.
         return Ok(());
     };
+
     let partition = core.view(|view| view.label(group));
     for lost in &intact.lost_ranges {
         tracing::error!(
@@ -83,6 +88,7 @@ async fn try_rescue(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorL
             lost.end
         );
     }
+
     let batches = intact.into_batches(core.log.timestamp_now()).concat();
     let saved = RescueFile { term, batches };
     let file_error = |source| CoordinatorLogError::file(&path, source);
@@ -92,6 +98,7 @@ async fn try_rescue(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorL
     }
     let written = core.rt.write_small(&path, saved.encode()).await;
     written.map_err(file_error)?;
+
     reset_log_unless_stopping(core, group, term).await
 }
 
@@ -151,10 +158,12 @@ async fn collect_intact_records(
         }
         from = from.max(coordinator_state.high_watermark);
     }
+
     while from < end {
         if core.is_shutting_down() {
             return Ok(None);
         }
+
         // End each read before the next known corruption.
         let corruption_starts = job.corrupt_ranges.iter().map(|lost| lost.start);
         let read_end = corruption_starts.filter(|start| *start > from).min();
@@ -164,6 +173,7 @@ async fn collect_intact_records(
             Ok(BatchRead::Disk(plan)) => plan.run(&core.log).await,
             Err(error) => Err(error),
         };
+
         match read {
             Ok(chunks) if chunks.is_empty() => from = read_end,
             Ok(chunks) => {
@@ -189,6 +199,7 @@ async fn collect_intact_records(
             },
         }
     }
+
     Ok(Some(intact))
 }
 
@@ -206,6 +217,7 @@ async fn fill_from_learners(
             intact.lost_ranges.push(lost.start..from);
             lost.start = from;
         }
+
         for (header, batch) in batches {
             add_old_batch(intact, job, &header, &batch);
             lost.start = header.next_offset();
@@ -220,6 +232,7 @@ fn add_old_batch(intact: &mut RescuedRecords, job: &RescueJob, header: &BatchHea
     if job.snapshot.is_some() && !header.attributes.is_control() {
         return;
     }
+
     if let Err(error) = intact.add_batch(header, batch) {
         let offset = header.base_offset.0;
         tracing::error!(offset, "a batch cannot be read, and is lost: {error}");
@@ -236,6 +249,7 @@ pub(crate) async fn reset_log(
     let Some(key) = core.run(|shard, effects| shard.leave_consensus(group, effects)) else {
         return Ok(());
     };
+
     core.log
         .remove_group(group, key.topic, key.partition)
         .await?;
@@ -254,6 +268,7 @@ pub(crate) async fn restore_rescued_records(
     if !core.shard.with(may_have_file) {
         return Ok(true);
     }
+
     let Some((path, _)) = core.shard.with(|shard| shard.rescue_path_and_term(group)) else {
         return Ok(false);
     };
@@ -261,6 +276,7 @@ pub(crate) async fn restore_rescued_records(
         core.run(|shard, effects| shard.finish_rescue(group, effects));
         return Ok(true);
     };
+
     // The new log of a partition that was once recovered begins with fillers up to its floor.
     let floor = core.view(|view| Some(view.replicas.get(&group)?.assignment.offset_floor));
     if job.until > floor.unwrap_or_default() {
@@ -269,6 +285,7 @@ pub(crate) async fn restore_rescued_records(
         core.run(|shard, effects| shard.begin_rescue(group, None, None, effects));
         return Ok(false);
     }
+
     for batch in corelog_record::iter_batches(&saved.batches) {
         let (_, batch) = batch?;
         let batch = BytesMut::from(batch);
@@ -282,6 +299,7 @@ pub(crate) async fn restore_rescued_records(
             }
         });
     }
+
     // Keep the file until the new log has stored all its records.
     loop {
         let is_stored = |shard: &mut Shard| {
@@ -297,6 +315,7 @@ pub(crate) async fn restore_rescued_records(
             Some(_) => core.rt.sleep(POLL_INTERVAL).await,
         }
     }
+
     // Remove the file before the coordinator serves. A start that finds the file resets the log,
     // and would lose all newer records.
     let mut has_logged = false;
@@ -312,6 +331,7 @@ pub(crate) async fn restore_rescued_records(
         }
         core.rt.sleep(REMOVE_RETRY_INTERVAL).await;
     }
+
     core.run(|shard, effects| shard.finish_rescue(group, effects));
     let partition = core.view(|view| view.label(group));
     tracing::info!(
@@ -328,6 +348,7 @@ async fn remove_file_durably(core: &Rc<Core>, path: &Path) -> io::Result<()> {
         // An earlier attempt may have removed the file without flushing the directory.
         _ => {}
     }
+
     match path.parent() {
         Some(dir) => core.rt.sync_dir(dir).await,
         None => Ok(()),

@@ -82,12 +82,14 @@ async fn set_up_corrupt_log(bench: &CoreFixture) -> (PartitionKey, GroupId, Vec<
         ..GroupConfig::default()
     };
     core.log.configure(group, config);
+
     let mut expected = Vec::new();
     for id in 0..GROUP_COUNT {
         call_coordinator(bench, key, commit(id)).await;
         expected.push(call_coordinator(bench, key, fetch(id)).await);
     }
     core.rt.sleep(Duration::from_secs(1)).await;
+
     core.rt.host().disk(|disk| {
         let is_first = |path: &PathBuf| path.ends_with("00000000000000000000.log");
         let mut files = disk.files().into_iter().map(|(path, _)| path);
@@ -111,9 +113,11 @@ fn report_corruption(bench: &CoreFixture, group: GroupId) {
 fn groups_keep_their_offsets_where_a_log_is_corrupted_after_it_was_read() {
     check(1, |bench| async move {
         let (key, group, expected) = set_up_corrupt_log(&bench).await;
+
         report_corruption(&bench, group);
         let serves = |shard: &mut Shard| shard.coordinators_mut().is_loaded(group);
         assert!(!bench.core.shard.with(serves));
+
         for (id, expected) in (0..).zip(expected) {
             assert_eq!(
                 call_coordinator(&bench, key, fetch(id)).await,
@@ -131,6 +135,7 @@ fn a_corrupt_log_is_rebuilt_while_others_learn_from_it() {
         let (key, group, expected) = set_up_corrupt_log(&bench).await;
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         bench.core.rt.sleep(Duration::from_secs(2)).await;
+
         // By now its coordinator has loaded again, as far as it could.
         report_corruption(&bench, group);
         let last = call_coordinator(&bench, key, fetch(GROUP_COUNT - 1)).await;
@@ -150,6 +155,7 @@ fn a_coordinator_serves_on_while_a_full_disk_forbids_a_new_log() {
         while bench.core.log.admit(group, 0).is_ok() {
             bench.core.rt.sleep(POLL_INTERVAL).await;
         }
+
         report_corruption(&bench, group);
         assert!(
             bench
@@ -169,6 +175,7 @@ fn a_stop_writes_down_what_a_coordinator_knew() {
         let (_, group, _) = set_up_corrupt_log(&bench).await;
         report_corruption(&bench, group);
         Broker(bench.core.clone()).drain().await;
+
         let files = bench.core.rt.host().disk(|disk| disk.files());
         let is_rescued = |(path, _): &(PathBuf, u64)| path.starts_with("/data/rescued");
         assert!(files.iter().any(is_rescued), "{files:?}");
@@ -185,6 +192,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         let core = &bench.core;
         call_coordinator(&bench, key, commit(7)).await;
         let expected = call_coordinator(&bench, key, fetch(7)).await;
+
         bench.publish_metadata([UpdateContent::Records(vec![grow_to_three_replicas()])]);
         core.rt.sleep(Duration::from_secs(2)).await;
         let member_count = |shard: &mut Shard| {
@@ -192,6 +200,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
             configuration.map(|configuration| configuration.members().len())
         };
         assert_eq!(core.shard.with(member_count), Some(3));
+
         let batches = core
             .run(|shard, effects| shard.export_coordinator_state(group, effects))
             .unwrap()
@@ -209,6 +218,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
         core.rt.write_small(&path, saved).await.unwrap();
         core.shard
             .with(|shard| shard.coordinators_mut().rescues.expect_file(group));
+
         let job = LoadCoordinatorJob {
             group,
             instance: 0,
@@ -217,6 +227,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
             is_retry: false,
         };
         assert!(!restore_rescued_records(core, &job).await.unwrap());
+
         for _ in 0..1_000 {
             let is_shared = core.shard.with(|shard| {
                 let is_old = shard.coordinators_mut().rescues.is_in_progress(group);
@@ -226,6 +237,7 @@ fn a_rescue_that_was_interrupted_ends_although_others_are_added() {
             assert!(!is_shared || !has_file);
             core.rt.sleep(Duration::from_millis(1)).await;
         }
+
         assert!(
             core.rt.read_small(&path).await.is_err(),
             "the rescue has not finished"

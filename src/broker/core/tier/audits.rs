@@ -63,6 +63,7 @@ pub(super) async fn audit_partition(
             report.losses.push(lost);
             continue;
         }
+
         let partition = core.view(|view| view.label(group));
         tracing::warn!(partition, "rebuilt an index object: {}", lost.error);
         report.recovered_indexes.push((index, lost));
@@ -76,6 +77,7 @@ pub(super) async fn audit_partition(
     recorded
         .flatten()
         .ok_or_else(|| outdated_error(core, group))?;
+
     poll_leader(core, group);
     Ok(report)
 }

@@ -25,12 +25,14 @@ fn spawn_loops(core: &Rc<Core>) {
     core.spawn_tier_task(uploads::run(Rc::clone(core)));
     core.spawn_tier_task(sweeps::run(Rc::clone(core)));
     core.spawn_tier_task(audits::run(Rc::clone(core)));
+
     if core.rt.core() == METADATA_CORE {
         core.spawn_tier_task(owner::renew_token_loop(Rc::clone(core)));
         core.spawn_tier_task(owner::check_tokens_loop(Rc::clone(core)));
         core.spawn_tier_task(low_disk::run(Rc::clone(core)));
         core.spawn_tier_task(deleted_topics::deleted_topics_loop(Rc::clone(core)));
     }
+
     core.spawn_tier_task(downloads::run(Rc::clone(core)));
     core.spawn_tier_task(read_probes::run(Rc::clone(core)));
     core.spawn_tier_task(retention::retention_read_loop(Rc::clone(core)));

@@ -117,9 +117,11 @@ fn start_check(
                 core.rt.sleep(POLL_WAIT_MAX).await;
             }
         };
+
         or(work, abandoned).await;
         core.tier.checks.with(|checks| checks.remove(&id));
     });
+
     Ok(id)
 }
 
@@ -199,6 +201,7 @@ fn describe_plan(prefix: PartitionPrefix, plan: PatchPlan) -> TierCheckOutcome {
             prefix.key(*last)
         ));
     }
+
     TierCheckOutcome {
         losses: plan.given_up,
         notes,

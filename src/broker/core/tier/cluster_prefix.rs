@@ -40,6 +40,7 @@ impl<'a> ClusterPrefix<'a> {
             let message = "this cluster has no bucket: run `corelog tier init` first";
             return Err(TierCommandError::Refused(message.into()));
         };
+
         Ok(Self {
             core,
             bucket,
@@ -63,6 +64,7 @@ impl<'a> ClusterPrefix<'a> {
         if !self.core.tier.options.is_read_only {
             return Ok(());
         }
+
         Err(TierCommandError::Refused(format!(
             "node {} has tier.read_only, and doesn't write to {}: restart it without that setting, \
              unless it is a clone",
@@ -91,6 +93,7 @@ impl<'a> ClusterPrefix<'a> {
             expected_location: self.recorded_location.clone(),
             change,
         }));
+
         match Box::pin(send_admin_request(self.core, request, COMMIT_WAIT_MAX)).await? {
             AdminReply::Done(outcomes) => {
                 Ok(outcomes.into_iter().collect::<crate::Result<()>>()?)
@@ -118,6 +121,7 @@ impl<'a> ClusterPrefix<'a> {
                     .map(OwnerToken),
             );
         }
+
         self.confirm_metadata().await?;
         Ok(tokens)
     }

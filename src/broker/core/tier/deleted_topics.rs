@@ -42,12 +42,14 @@ pub(super) async fn deleted_topics_loop(core: Rc<Core>) {
             update_status(&core, |status| status.set_unknown_prefixes(Vec::new()));
             Ok(())
         };
+
         let error = outcome
             .err()
             .map(|error| format!("delete the objects of deleted topics: {error}"));
         update_status(&core, |status| {
             status.set_error(OwnerTask::EmptyDeletedTopics, error)
         });
+
         wait_for_next_round(&core, epoch).await;
     }
 }
@@ -55,17 +57,21 @@ pub(super) async fn deleted_topics_loop(core: Rc<Core>) {
 /// Reports unknown directories, empties those of deleted topics, and drops the ids that are due.
 async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResult<()> {
     let prefix = ClusterPrefix::current(core)?;
+
     // Only a listing that begins after a topic's deletion shows that its directory is empty.
     let deleted = core.view(|view| Vec::from_iter(view.image.deleted_tiered_topics()));
     empty_since.retain(|topic, _| deleted.binary_search(topic).is_ok());
+
     let directories = list_unused_directories(&prefix).await?;
     let unknown = confirm_unknown(&prefix, directories.unknown).await?;
     update_status(core, |status| status.set_unknown_prefixes(unknown));
+
     let mut outcome = Ok(());
     for topic in deleted {
         if controller_epoch(core).is_none() {
             break;
         }
+
         let since = empty_since.remove(&topic).unwrap_or(core.rt.now());
         let is_due = core.rt.now().since(since) >= core.tier.options.audit_interval();
         if is_due || directories.deleted.contains(&topic) {
@@ -79,12 +85,14 @@ async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResul
                 }
             }
         }
+
         empty_since.insert(topic, since);
         if is_due {
             prefix.commit(TierChange::ForgetDeletedTopic(topic)).await?;
         }
         core.rt.yield_now().await;
     }
+
     outcome
 }
 
@@ -110,6 +118,7 @@ async fn list_unused_directories(prefix: &ClusterPrefix<'_>) -> PrefixResult<Unu
             prefix.core.rt.yield_now().await;
         }
     }
+
     Ok(unused)
 }
 
@@ -126,6 +135,7 @@ async fn confirm_unknown(
             unknown.push(directory);
         }
     }
+
     if !unknown.is_empty() {
         prefix.confirm_metadata().await?;
         unknown.retain(|directory| is_of_unknown_topic(prefix.core, directory));
@@ -157,11 +167,13 @@ async fn empty_directory(prefix: &ClusterPrefix<'_>, topic: TopicId) -> PrefixRe
         if keys.is_empty() {
             continue;
         }
+
         had_objects = true;
         if !may_delete_objects(prefix.core, &prefix.bucket).await {
             break;
         }
         delete_keys(prefix.core, &*prefix.bucket, &keys).await?;
     }
+
     Ok(had_objects)
 }

@@ -25,11 +25,13 @@ pub(super) async fn run(core: Rc<Core>) {
         for download in with_cache(&core, TierCache::take_unstarted) {
             core.spawn_tier_task(run_download(Rc::clone(&core), download));
         }
+
         let now = core.rt.now();
         if now >= tick_due {
             tick_due = now + TICK_INTERVAL;
             core.run(|shard, effects| shard.tick_tier_cache(now, effects));
         }
+
         let requested = has_unstarted.notified();
         if with_cache(&core, |cache| cache.is_empty()) {
             requested.await;
@@ -55,6 +57,7 @@ async fn run_download(core: Rc<Core>, download: Download) {
             }
         });
     };
+
     let Some(reader) = ObjectReader::new(&core, download.source.group).map(Rc::new) else {
         return finish(download.local_start, Err(Error::OffsetNotAvailable));
     };
@@ -62,6 +65,7 @@ async fn run_download(core: Rc<Core>, download: Download) {
         Ok(located) => located,
         Err(error) => return finish(download.local_start, Err(error)),
     };
+
     let plan = with_cache(&core, |cache| {
         cache.plan(download, row.start..row.end, &footer.blocks, core.rt.now())
     });
@@ -77,11 +81,13 @@ async fn run_download(core: Rc<Core>, download: Download) {
     if turn.await.is_none() {
         return;
     }
+
     if is_sequential && row.end < download.local_start {
         // With the next footer in the cache, read-ahead doesn't pause at the end of this object.
         let reader = Rc::clone(&reader);
         core.spawn_tier_task(async move { drop(reader.locate(row.end).await) });
     }
+
     let (end, outcome) = download_blocks(&core, &reader, &row, &footer, &blocks, offsets).await;
     finish(end, outcome);
 }
@@ -100,6 +106,7 @@ async fn download_blocks(
     let Some((first, last)) = blocks.first().zip(blocks.last()) else {
         return (offsets.end, Ok(range));
     };
+
     throttle_download(core, last.positions().end - first.position).await;
     let bytes = match reader
         .download(row, first.position..last.positions().end)
@@ -108,6 +115,7 @@ async fn download_blocks(
         Ok(bytes) => bytes,
         Err(error) => return (offsets.end, Err(error)),
     };
+
     for block in blocks {
         if block != first {
             core.rt.yield_now().await;
@@ -123,5 +131,6 @@ async fn download_blocks(
             }
         }
     }
+
     (offsets.end, Ok(range))
 }

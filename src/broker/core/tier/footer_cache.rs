@@ -90,6 +90,7 @@ pub(super) async fn load_footer(
 ) -> Result<Footer> {
     let cache = &core.tier.footers;
     let id = (prefix, name);
+
     let cached = cache.state.with(|state| {
         state.evict(cache.bytes_max, core.rt.now());
         state.ready.get(&id).cloned()
@@ -97,6 +98,7 @@ pub(super) async fn load_footer(
     if let Some(footer) = cached {
         return Ok(footer);
     }
+
     let (sender, receiver) = oneshot();
     let is_first = cache.state.with(|state| {
         let readers = state.waiting.entry(id).or_default();
@@ -107,6 +109,7 @@ pub(super) async fn load_footer(
         // A shutdown must not drop this task, because it waits for the jobs among the readers.
         core.rt.spawn(download_footer(Rc::clone(core), id));
     }
+
     receiver
         .await
         .expect("a download replies to all of its readers")
@@ -116,6 +119,7 @@ pub(super) async fn load_footer(
 async fn download_footer(core: Rc<Core>, id: ObjectId) {
     let cache = &core.tier.footers;
     let (prefix, name) = id;
+
     let outcome = read_with_retries(&core, async |bucket| {
         let _request = cache.requests.take(1).await;
         Ok(match name.kind {
@@ -126,6 +130,7 @@ async fn download_footer(core: Rc<Core>, id: ObjectId) {
         })
     })
     .await;
+
     let now = core.rt.now();
     let readers = cache.state.with(|state| {
         if let Ok(footer) = &outcome {
@@ -136,6 +141,7 @@ async fn download_footer(core: Rc<Core>, id: ObjectId) {
         }
         state.waiting.remove(&id)
     });
+
     for reader in readers.into_iter().flatten() {
         drop(reader.send(outcome.clone()));
     }

@@ -103,6 +103,7 @@ pub(super) async fn apply_plan(
             leader.finish_patch(view, builder, aborted)
         });
         let patch = patch.flatten().ok_or_else(outdated)?;
+
         bucket
             .put(&view.prefix.key(patch.row.name), patch.parts)
             .await?;

@@ -32,6 +32,7 @@ pub(crate) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> 
 
     let prefix = ClusterPrefix::candidate(core, location);
     prefix.require_writable()?;
+
     // This request has no retries, so that a wrong endpoint is reported quickly.
     let first_request = ListRequest {
         directory: OWNER_DIRECTORY.into(),
@@ -39,6 +40,7 @@ pub(crate) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> 
         continuation: None,
     };
     prefix.bucket.list(first_request).await?;
+
     match &prefix.recorded_location {
         Some(recorded) if *recorded == prefix.location => return probe(&prefix).await,
         Some(recorded) => {
@@ -51,6 +53,7 @@ pub(crate) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> 
             reserve(&prefix).await?;
         }
     }
+
     prefix
         .commit(TierChange::SetLocation(prefix.location.clone()))
         .await?;
@@ -84,6 +87,7 @@ async fn require_unused(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
 async fn reserve(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
     let token = prefix.newest_token().await?;
     prefix.store_token(token).await?;
+
     let outcome = require_unused(prefix).await;
     if let Err(TierCommandError::Refused(_)) = outcome {
         // The objects are this cluster's own if a concurrent command has set the location.
@@ -107,6 +111,7 @@ async fn require_own_token(
     {
         return Ok(());
     }
+
     let key = owner_key(prefix.newest_token().await?.0);
     Err(TierCommandError::Refused(format!(
         "this cluster already uses {recorded}, and {} has none of its owner tokens: to move there, \

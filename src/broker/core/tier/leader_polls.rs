@@ -68,6 +68,7 @@ pub(super) async fn next_leader(core: &Rc<Core>, chore: Chore) -> GroupId {
             pushed.notified().await;
             continue;
         };
+
         if with_leader(core, group, |leader| leader.is_due(chore)) == Some(true) {
             return group;
         }
@@ -117,6 +118,7 @@ pub(super) async fn poll_all_leaders(core: Rc<Core>) {
     let interval = poll_interval(&core);
     loop {
         let next_round_at = core.rt.now() + interval;
+
         let groups = core.view(|view| Vec::from_iter(view.replicas.keys().copied()));
         for (index, group) in groups.into_iter().enumerate() {
             poll_leader(&core, group);
@@ -124,6 +126,7 @@ pub(super) async fn poll_all_leaders(core: Rc<Core>) {
                 core.rt.sleep(interval / STEPS_PER_INTERVAL).await;
             }
         }
+
         core.rt.sleep(next_round_at.since(core.rt.now())).await;
     }
 }
@@ -133,11 +136,13 @@ pub(super) async fn poll_busy_leaders(core: Rc<Core>) {
     let chores = &core.tier.chores;
     loop {
         core.rt.sleep(BUSY_POLL_INTERVAL).await;
+
         let now = core.rt.now();
         let busy = chores.busy.with(|busy| {
             busy.retain(|(_, until)| now < *until);
             busy.clone()
         });
+
         if busy.is_empty() {
             chores.became_busy.notified().await;
         }

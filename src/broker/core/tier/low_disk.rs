@@ -69,6 +69,7 @@ impl DropRequests {
                 since: unchanged.map_or(now, |old| old.since),
             });
             requested.end = requested.end.max(end);
+
             if now.since(requested.since) < DROP_WAIT_MAX {
                 expected_bytes += listed.segment.bytes;
             }

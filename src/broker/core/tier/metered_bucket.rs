@@ -66,12 +66,15 @@ impl MeteredBucket {
         if self.shutdown.is_raised() {
             return Box::pin(ready(Err(stopping())));
         }
+
         let counters = self.counters.clone();
         let failures = self.failures.clone();
         counters.with(|counters| counters.of_kind(kind).requests += 1);
         let request = self.shutdown.clone().unless_raised(start());
+
         Box::pin(async move {
             let result = request.await.ok_or_else(stopping)?;
+
             counters.with(|counters| match &result {
                 Ok(response) => counters.of_kind(kind).bytes += count_bytes(response),
                 Err(_) => counters.of_kind(kind).errors += 1,
@@ -89,6 +92,7 @@ impl Bucket for MeteredBucket {
         if self.is_read_only {
             return refuse_write();
         }
+
         let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let start = || self.inner.put(key, parts);
         self.send(BucketRequestKind::Put, start, move |()| bytes)

@@ -39,6 +39,7 @@ impl ObjectReader {
             let replica = view.replicas.get(&group)?;
             let partition = replica.partition();
             let key = replica.assignment.key;
+
             Some(Self {
                 rows: partition.tier_state()?.patched_rows(),
                 core: Rc::clone(core),
@@ -86,6 +87,7 @@ impl ObjectReader {
             }
             Err(error) => error,
         };
+
         Err(self.report(row.start..row.end, &error))
     }
 
@@ -93,6 +95,7 @@ impl ObjectReader {
     pub(super) async fn download(&self, row: &ObjectRow, positions: Range<u64>) -> Result<Bytes> {
         let key = self.prefix.key(row.name);
         let range = ByteRange::Positions(positions.clone());
+
         match read_with_retries(&self.core, async |bucket| {
             bucket.get(&key, range.clone()).await
         })
@@ -115,6 +118,7 @@ impl ObjectReader {
             let replica = view.replicas.get(&self.group);
             replica.is_some_and(|replica| replica.partition().topic_start() < offsets.end)
         });
+
         self.core
             .tier
             .failed_reads
@@ -122,6 +126,7 @@ impl ObjectReader {
         if !is_needed || !error.is_object_lost() {
             return Error::OffsetNotAvailable;
         }
+
         report_lost_object(&self.core, self.group, offsets, error);
         Error::Storage(error.to_string())
     }

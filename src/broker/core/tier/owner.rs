@@ -44,10 +44,13 @@ pub(super) async fn has_failed_check(core: &Rc<Core>) -> bool {
 pub(crate) async fn claim_prefix(core: &Rc<Core>) -> PrefixResult<u32> {
     let prefix = ClusterPrefix::current(core)?;
     prefix.require_writable()?;
+
     let mut foreign = prefix.stored_tokens().await?;
     let own = prefix.own_tokens();
     foreign.retain(|token| !own.contains(token));
+
     prefix.store_token(prefix.newest_token().await?).await?;
+
     let foreign_tokens = u32::try_from(foreign.len()).expect("the listing is bounded");
     if foreign_tokens > 0 {
         // No check may have seen these tokens yet, and the probation must begin after them.
@@ -55,6 +58,7 @@ pub(crate) async fn claim_prefix(core: &Rc<Core>) -> PrefixResult<u32> {
         prefix.delete_tokens(&foreign).await?;
         tracing::info!(foreign_tokens, "claimed {}", prefix.location);
     }
+
     exchange_ownership(core, Some(check_tokens(core).await)).await;
     Ok(foreign_tokens)
 }
@@ -86,12 +90,14 @@ pub(super) async fn renew_token_loop(core: Rc<Core>) {
             Some(_) if !core.tier.options.is_read_only => renew_token(&core).await,
             _ => Ok(()),
         };
+
         let error = outcome
             .err()
             .map(|error| format!("renew the owner token: {error}"));
         update_status(&core, |status| {
             status.set_error(OwnerTask::RenewToken, error)
         });
+
         wait_for_next_round(&core, epoch).await;
     }
 }
@@ -131,6 +137,7 @@ async fn renew_token(core: &Rc<Core>) -> PrefixResult<()> {
         stored.retain(|token| older.contains(token));
         prefix.delete_tokens(&stored).await?;
     }
+
     prefix.store_token(prefix.commit_new_token().await?).await
 }
 
@@ -142,6 +149,7 @@ async fn check_tokens(core: &Rc<Core>) -> OwnerCheck {
         let own = prefix.own_tokens();
         PrefixResult::Ok(OwnerCheck::compare(prefix.location, &stored, &own))
     };
+
     compare
         .await
         .unwrap_or_else(|error| OwnerCheck::Failed(format!("check the owner tokens: {error}")))

@@ -216,6 +216,7 @@ async fn find_failure(core: &Rc<Core>, group: GroupId, offset: Offset) -> Option
     if !core.view(|view| serves_from_bucket(view, group)) {
         return None;
     }
+
     let reader = ObjectReader::new(core, group)?;
     let offset = offset.max(reader.offsets.start);
 
@@ -269,6 +270,7 @@ async fn find_other_reader(core: &Core, group: GroupId, key: &str) -> Option<Nod
     let targets = core.view(|view| {
         let key = view.replicas.get(&group)?.assignment.key;
         let partition = view.image.topic(key.topic)?.partition(key.partition)?;
+
         let mut nodes = view.other_nodes();
         nodes.retain(|node| view.can_reach(*node) && !view.image.is_drained(*node));
         nodes.cold_sort_by_key(|node| !partition.has_replica_on(*node));

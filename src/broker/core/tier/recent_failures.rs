@@ -51,10 +51,12 @@ mod tests {
         let start = Monotonic(0);
         let age_max = Duration::from_secs(1);
         let mut failures = RecentFailures::default();
+
         failures.record(BucketRequestKind::Get, Some(&denied), start);
         failures.record(BucketRequestKind::Put, None, start);
         assert_eq!(failures.find(start + age_max, age_max), Some(&denied));
         assert_eq!(failures.find(start + 2 * age_max, age_max), None);
+
         failures.record(BucketRequestKind::Get, None, start);
         assert_eq!(failures.find(start, age_max), None);
     }

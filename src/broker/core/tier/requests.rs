@@ -45,6 +45,7 @@ impl<'a> BucketListing<'a> {
         let Some(mut request) = self.next_request.clone() else {
             return Ok(None);
         };
+
         let page = list_page(self.core, self.bucket, request.clone()).await?;
         request.continuation.clone_from(&page.continuation);
         self.next_request = page.continuation.is_some().then_some(request);
@@ -105,6 +106,7 @@ pub(super) async fn delete_keys(core: &Core, bucket: &dyn Bucket, keys: &[String
             }
         }))
         .await;
+
         if let Some(error) = failure.into_inner() {
             return Err(error);
         }

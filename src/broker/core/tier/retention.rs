@@ -31,12 +31,14 @@ pub(super) async fn retention_read_loop(core: Rc<Core>) {
     let turns = Credits::new(PARTITIONS_MAX);
     loop {
         core.rt.sleep(POLL_INTERVAL).await;
+
         let now = core.rt.now();
         let groups: Vec<GroupId> = core.view(|view| {
             let replicas = view.replicas.iter();
             let waiting = replicas.filter(|(_, replica)| replica.needs_retention_reads(now));
             waiting.map(|(group, _)| *group).collect()
         });
+
         for group in groups {
             let turn = turns.take(1).await;
             let task_core = Rc::clone(&core);
@@ -53,6 +55,7 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
     let Some(bucket) = core.bucket() else {
         return;
     };
+
     let request = core.run(|shard, effects| {
         shard.with_replica(group, effects, |replica, cx| {
             replica.begin_retention_reads(cx.env.now())
@@ -67,12 +70,14 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
     else {
         return;
     };
+
     let mut outcome = RetentionReadOutcome::default();
     if let Some(row) = index {
         let read = read_index(&*bucket, prefix, row.name).await;
         outcome.index =
             Some(read.inspect_err(|error| report_if_lost(core, group, row.start..row.end, error)));
     }
+
     if let Some(walk) = footers {
         let verifying = verify_footers(
             core,
@@ -84,6 +89,7 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
         );
         outcome.footer_error = verifying.await.err();
     }
+
     core.run(|shard, effects| {
         shard.with_replica(group, effects, |replica, cx| {
             replica.finish_retention_reads(epoch, outcome, cx)
@@ -107,6 +113,7 @@ async fn verify_footers(
             Some(WalkStep::Lost { error, .. }) => return Err(error),
             None => break,
         };
+
         let footer = read_footer(bucket, prefix, row.name).await;
         let footer =
             footer.inspect_err(|error| report_if_lost(core, group, row.start..row.end, error))?;
@@ -115,6 +122,7 @@ async fn verify_footers(
         }
         *verified_end = Some(row.end);
     }
+
     Ok(())
 }
 
@@ -133,6 +141,7 @@ async fn verify_blocks(
 
     let memory = &core.tier.search_memory;
     let _memory = memory.take(memory.total().min(row.bytes)).await;
+
     let mut first_loss = None;
     footer
         .read_blocks(bucket, &local, |block| {

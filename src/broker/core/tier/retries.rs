@@ -42,5 +42,6 @@ async fn retry_if<T, F: Future<Output = Result<T>>>(
             outcome => return outcome,
         }
     }
+
     attempt().await
 }

@@ -44,6 +44,7 @@ impl ShutdownSignal {
             drop(self.budget.take(1).await);
             None
         };
+
         or(checked, raised).await
     }
 }

@@ -19,6 +19,7 @@ pub(crate) async fn collect_status(core: &Core) -> TierStatus {
     if core.view(|view| view.image.tier_location().is_none()) {
         return TierStatus::default();
     }
+
     let options = &core.tier.options;
     let upload_error = core.view(upload_error);
     let recent_error = core.tier.recent_error(core.rt.now());

@@ -32,6 +32,7 @@ async fn sweep_partition(core: &Rc<Core>, group: GroupId) -> Option<DeletableObj
     let bounds = current_bounds()?;
     let prefix = with_leader(core, group, |leader| leader.prefix())?;
     let bucket = core.bucket()?;
+
     let mut listing = BucketListing::new(core, &*bucket, &prefix.directory(), ListDepth::Recursive);
     let mut has_passed_start = false;
     while !has_passed_start
@@ -52,14 +53,17 @@ async fn sweep_partition(core: &Rc<Core>, group: GroupId) -> Option<DeletableObj
         if obsolete.is_empty() {
             continue;
         }
+
         // A topic that is no longer tiered may commit its start before a flush.
         let is_permitted = core.log.flush().await && may_delete_objects(core, &bucket).await;
         if !is_permitted || current_bounds()?.epoch != bounds.epoch {
             return None;
         }
+
         let deleted = delete_keys(core, &*bucket, &obsolete).await;
         deleted.inspect_err(log_failure).ok()?;
     }
+
     Some(bounds)
 }
 

@@ -84,6 +84,7 @@ impl TimeSearch {
     async fn find_best(mut self, local: OffsetLookupResult) -> Result<OffsetLookupResult> {
         self.add_rows(self.reader.rows.clone());
         let local_rank = self.rank(local.timestamp, local.offset);
+
         let best = loop {
             let next = self.candidates.pop_last();
             match next.filter(|(rank, _)| Some(*rank) >= local_rank) {
@@ -98,6 +99,7 @@ impl TimeSearch {
                 }
             }
         };
+
         // Offsets without a row have no timestamps. If they lie just before the result, they may
         // have had the first match, and the client must not skip them unawares.
         let previous = Offset(best.offset.0 - 1);
@@ -170,6 +172,7 @@ impl TimeSearch {
         let bytes = self.reader.download(&row, block.positions()).await?;
         let place = footer.verify_block(&block, block.position, &bytes);
         let place = place.map_err(|error| self.reader.report(block.start..block.end, &error))?;
+
         for (count, (header, batch)) in (1usize..).zip(iter_batches(&bytes[place]).flatten()) {
             let candidate = Candidate::Batch(row, header.leader_epoch, bytes.slice_ref(batch));
             self.add(
@@ -178,6 +181,7 @@ impl TimeSearch {
                 header.max_timestamp,
                 candidate,
             );
+
             if count.is_multiple_of(BATCHES_PER_TURN) {
                 self.core.rt.yield_now().await;
             }
@@ -190,6 +194,7 @@ impl TimeSearch {
         let undecodable =
             |error| Error::Storage(format!("decode a batch from the bucket: {error}"));
         let searched = self.offsets_in(&row);
+
         let mut best = None;
         for record in &read_records(batch, DECOMPRESSED_BYTES_MAX).map_err(undecodable)? {
             let record = record.map_err(undecodable)?;
@@ -198,6 +203,7 @@ impl TimeSearch {
                 best = best.max(rank.zip(Some(record.timestamp)));
             }
         }
+
         if let Some((rank @ (_, Reverse(offset)), timestamp)) = best {
             let record = OffsetLookupResult {
                 offset,

@@ -23,13 +23,16 @@ pub(super) async fn read_object(
     let compacted_end = core.log.compacted_end(group);
     let builder = read_batches(core, group, &offsets).await?;
     let mut aborted = read_aborted(core, group, offsets.start..builder.end()).await?;
+
     // A topic that was compacted until now may still end a pass, which forgets transactions.
     if core.log.compacted_end(group) > compacted_end.max(offsets.start) {
         return Err(ReadFailure::Outdated);
     }
+
     // Without its marker, a transaction would hide its producer's later records.
     aborted.retain(|aborted| aborted.marker_offset >= compacted_end);
     aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
+
     let spans = aborted.iter().map(|aborted| AbortedSpan {
         producer: aborted.producer,
         first_offset: aborted.first_offset,
@@ -47,6 +50,7 @@ async fn read_batches(
     let object_bytes_max = core.tier.options.object_bytes_max;
     let reader = UploadReader::new(&core.log, group);
     let mut builder = DataObjectBuilder::new(offsets.start, object_bytes_max);
+
     // Fillers count too. They are not stored, but stay in memory with their neighbours.
     let mut free_bytes = object_bytes_max;
     while builder.end() < offsets.end && free_bytes > object_bytes_max / UNFILLED_DIVISOR {
@@ -63,6 +67,7 @@ async fn read_batches(
             Ok(_) => return Err(ReadFailure::Outdated),
             Err(error) => return Err(to_read_failure(&error)),
         };
+
         for buffer in buffers {
             free_bytes = free_bytes.saturating_sub(buffer.len() as u64);
             let pushed = builder.push(buffer);
@@ -70,6 +75,7 @@ async fn read_batches(
             reader.yield_if_due().await;
         }
     }
+
     Ok(builder)
 }
 
@@ -86,6 +92,7 @@ async fn read_aborted(
         Some((index.overlapping(start, end), files))
     });
     let (mut aborted, files) = lists.ok_or(ReadFailure::Outdated)?;
+
     for name in files {
         let file = core.log.read_spill_file(group, name).await;
         // A file that is gone covered only deleted or compacted records.

@@ -52,6 +52,7 @@ impl UploadSpacing {
                 core.rt.sleep(delay).await;
             }
         }
+
         loop {
             let now = core.rt.now();
             let due = self.began_at + pause(self.bytes);
@@ -75,14 +76,17 @@ pub(super) async fn run(core: Rc<Core>) {
     let objects_in_memory = options.memory_bytes / 2 / options.object_bytes_max.max(1);
     let slots = Credits::new(objects_in_memory.clamp(1, UPLOADS_MAX));
     let mut spacing = UploadSpacing::default();
+
     loop {
         let slot = slots.take(1).await;
         let group = next_leader(&core, Chore::Upload).await;
+
         let bytes = with_leader(&core, group, |leader| leader.bytes_awaiting_object()).unwrap_or(0);
         if bytes < BACKLOG_OBJECTS * options.object_bytes_max {
             let object_bytes = bytes.min(options.object_bytes_max);
             spacing.wait_for_turn(&core, object_bytes).await;
         }
+
         let task_core = Rc::clone(&core);
         core.spawn_tier_task(async move {
             upload_data_object(&task_core, group).await;
@@ -106,8 +110,10 @@ async fn upload_data_object(core: &Rc<Core>, group: GroupId) -> Option<()> {
             None
         }
     })??;
+
     mark_busy(core, group);
     poll_leader(core, group);
+
     store_while_awaited(core, group, object.row.name, object.parts).await?;
     with_leader(core, group, |leader| leader.finish_upload(object.row.name))
 }
@@ -129,12 +135,14 @@ async fn store_while_awaited(
     let prefix = with_leader(core, group, |leader| leader.prefix())?;
     let interval = poll_interval(core);
     let is_awaited = || with_leader(core, group, |leader| leader.awaits(name)) == Some(true);
+
     let abandoned = async {
         while is_awaited() {
             core.rt.sleep(interval).await;
         }
         None
     };
+
     let stored = async {
         let mut pause = interval / RETRY_PAUSE_FACTOR;
         while is_awaited() {
@@ -152,11 +160,13 @@ async fn store_while_awaited(
                 tracing::debug!(key = prefix.key(name), "store an object: {error}");
                 with_leader(core, group, |leader| leader.record_put_error(error));
             }
+
             core.rt.sleep(pause).await;
             pause = (2 * pause).min(RETRY_PAUSE_FACTOR * interval);
         }
         None
     };
+
     or(stored, abandoned).await
 }
 
