@@ -231,9 +231,10 @@ impl FetchedPartition {
         at_least_one_batch: bool,
     ) -> Self {
         let mut fetched = Self { batches, ..self };
-        fetched.has_more = fetched
-            .next_offset()
-            .map_or(!at_least_one_batch, |end| end < read_end);
+        fetched.has_more = match fetched.next_offset() {
+            Some(next_offset) => next_offset < read_end,
+            None => !at_least_one_batch,
+        };
         fetched
     }
 

@@ -55,11 +55,12 @@ pub(super) fn announce_new_leaders(core: &Core, leaders: &[(GroupId, Leadership)
 /// would send clients to this node until the next leader is elected.
 pub(super) fn announce_resignations(core: &Core, groups: &[GroupId], nodes: &[NodeId]) {
     let resignations: Vec<LeaderAnnouncement> = core.view(|view| {
-        let updates = groups.iter().map(|group| LeaderAnnouncement {
-            group: *group,
-            leadership: view.leadership(*group),
-        });
-        updates
+        groups
+            .iter()
+            .map(|group| LeaderAnnouncement {
+                group: *group,
+                leadership: view.leadership(*group),
+            })
             .filter(|update| update.leadership.leader.is_none())
             .collect()
     });
@@ -78,25 +79,29 @@ pub(super) fn announce_to_stale_nodes(core: &Core) {
     core.informed_nodes
         .with(|informed| stale_nodes.retain(|node| !informed.contains(node)));
     stale_nodes.retain(|node| send_announcement(core, *node, &Frame::Leaders(Vec::new())));
-    if !stale_nodes.is_empty() {
-        // Mark the nodes before sending, because a failed send removes the mark again.
-        core.informed_nodes
-            .with(|informed| informed.extend(&stale_nodes));
-        announce_leaders_with_isr(core, core.view(local_leaders), &stale_nodes);
-        let local_groups = core.view(|view| view.replicas.keys().copied().collect::<Vec<_>>());
-        announce_resignations(core, &local_groups, &stale_nodes);
+    if stale_nodes.is_empty() {
+        return;
     }
+
+    // Mark the nodes before sending, because a failed send removes the mark again.
+    core.informed_nodes
+        .with(|informed| informed.extend(&stale_nodes));
+
+    announce_leaders_with_isr(core, core.view(local_leaders), &stale_nodes);
+    let local_groups = core.view(|view| view.replicas.keys().copied().collect::<Vec<_>>());
+    announce_resignations(core, &local_groups, &stale_nodes);
 }
 
 /// Announces `leaders` to `nodes`, each with its ISR. A full ISR is announced too, because the
 /// nodes may have received a smaller one from this leader or the previous one.
 fn announce_leaders_with_isr(core: &Core, leaders: Vec<LeaderAnnouncement>, nodes: &[NodeId]) {
-    let isr: IsrUpdates = core.view(|view| {
-        let metadata = view.leads_metadata().then_some(GroupId::METADATA);
-        let groups = leaders.iter().map(|update| update.group).chain(metadata);
-        groups
-            .map(|group| (group, view.status.out_of_sync(group).to_vec()))
-            .collect()
+    let isr = core.view(|view| {
+        let isr_of = |group| (group, view.status.out_of_sync(group).to_vec());
+        let mut isr: IsrUpdates = leaders.iter().map(|leader| isr_of(leader.group)).collect();
+        if view.leads_metadata() {
+            isr.push(isr_of(GroupId::METADATA));
+        }
+        isr
     });
 
     core.post_to_other_cores(|| MeshMessage::Isr(core.node, isr.clone()));
@@ -123,10 +128,12 @@ fn send_announcement(core: &Core, node: NodeId, frame: &Frame) -> bool {
 
 /// Returns the leadership of each partition that this core leads.
 fn local_leaders(view: &View<'_>) -> Vec<LeaderAnnouncement> {
-    let led_groups = view.replicas.keys().filter(|group| view.leads(**group));
-    let updates = led_groups.map(|group| LeaderAnnouncement {
-        group: *group,
-        leadership: view.leadership(*group),
-    });
-    updates.collect()
+    view.replicas
+        .keys()
+        .filter(|group| view.leads(**group))
+        .map(|group| LeaderAnnouncement {
+            group: *group,
+            leadership: view.leadership(*group),
+        })
+        .collect()
 }

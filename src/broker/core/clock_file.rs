@@ -98,8 +98,11 @@ fn encode(stored: ClockCheckpoint) -> Vec<u8> {
 /// Parses a clock file. Returns `None` if its magic, length or checksum is wrong.
 fn decode(bytes: &[u8]) -> Option<ClockCheckpoint> {
     let (checksum, mut body) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
-    let is_valid = body.len() == BODY_BYTES && crc32c(body) == u32::from_le_bytes(*checksum);
-    is_valid.then(|| ClockCheckpoint {
+    if body.len() != BODY_BYTES || crc32c(body) != u32::from_le_bytes(*checksum) {
+        return None;
+    }
+
+    Some(ClockCheckpoint {
         steady_time: TimestampMs(body.get_i64_le()),
         window_elapsed_ms: body.get_i64_le(),
         ahead_ms_min: body.get_i64_le(),

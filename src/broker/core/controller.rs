@@ -84,15 +84,13 @@ pub(crate) async fn send_admin_request(
 
         let has_peers = core.view(|view| view.has_peers());
         if !is_retriable || !has_peers || core.is_shutting_down() || core.rt.now() >= deadline {
-            let reinterpret = |reply| {
-                core.view(|view| retry::interpret_reply(reply, content, &open_parts, view.image))
-            };
             return match reply {
                 // The outcome of the first attempt is unknown, so a definite refusal could be
                 // wrong.
                 Err(Error::NotController { .. }) if may_have_applied => Err(Error::TimedOut),
                 Err(error) if may_have_applied && error.is_forbidden() => Err(Error::TimedOut),
-                Ok(reply) if may_have_applied => Ok(reinterpret(reply)),
+                Ok(reply) if may_have_applied => Ok(core
+                    .view(|view| retry::interpret_reply(reply, content, &open_parts, view.image))),
                 reply => reply,
             };
         }
@@ -198,7 +196,11 @@ async fn wait_until_applied(core: &Rc<Core>, index: LogIndex, wait_max: Duration
 /// Catches up with the controller's metadata, unless this is the only node. After `true`, an
 /// earlier topic that is missing from the image has been deleted.
 pub(crate) async fn ensure_current_metadata(core: &Rc<Core>) -> bool {
-    !core.view(|view| view.has_peers()) || catch_up_metadata(core).await
+    if !core.view(|view| view.has_peers()) {
+        return true;
+    }
+
+    catch_up_metadata(core).await
 }
 
 /// Waits until this node has applied all metadata that was committed before the call. Returns

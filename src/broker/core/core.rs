@@ -86,12 +86,16 @@ pub(crate) struct Core {
 pub(crate) struct FetcherState {
     pub(crate) cursors: Shared<CursorSet>,
     /// Wakes the fetch that waits, if there is one.
-    pub(crate) wakeup: Notify,
+    pub(crate) notice_arrived: Notify,
 }
 
-/// The permission to send one request to a core: the destination, and a credit of its mesh channel.
-/// Holds `None` for the local core, which needs no credit.
-pub(crate) struct SendPermit(Option<(CoreId, Credit)>);
+/// The permission to send one request to a core.
+pub(crate) enum SendPermit {
+    /// A request to the local core needs no credit.
+    LocalCore,
+    /// The destination, and a credit of its mesh channel.
+    OtherCore(CoreId, Credit),
+}
 
 /// Closes the slot of a pending request when dropped, so that a late reply is discarded.
 pub(crate) struct SlotGuard<'a> {
@@ -127,11 +131,10 @@ impl Core {
     /// Queues one message for each other core of this node.
     pub(crate) fn post_to_other_cores(&self, make_message: impl Fn() -> MeshMessage) {
         let local_core = self.rt.core();
-        for core_id in (0..self.core_count)
-            .map(CoreId)
-            .filter(|core_id| *core_id != local_core)
-        {
-            self.post(core_id, make_message());
+        for core_id in (0..self.core_count).map(CoreId) {
+            if core_id != local_core {
+                self.post(core_id, make_message());
+            }
         }
     }
 
@@ -147,10 +150,10 @@ impl Core {
     ) -> Receiver<ShardReply> {
         let permit = match self.try_reserve(to) {
             Some(permit) => permit,
-            None => SendPermit(Some((
-                to,
-                self.channel_credits[usize::from(to.0)].take(1).await,
-            ))),
+            None => {
+                let credit = self.channel_credits[usize::from(to.0)].take(1).await;
+                SendPermit::OtherCore(to, credit)
+            }
         };
         self.send_reserved(permit, request)
     }
@@ -158,27 +161,30 @@ impl Core {
     /// Reserves capacity for one request to the core `to`. Returns `None` if its mesh channel has
     /// no free credit.
     pub(crate) fn try_reserve(&self, to: CoreId) -> Option<SendPermit> {
-        Some(SendPermit(if to == self.rt.core() {
-            None
-        } else {
-            Some((to, self.channel_credits[usize::from(to.0)].try_take(1)?))
-        }))
+        if to == self.rt.core() {
+            return Some(SendPermit::LocalCore);
+        }
+
+        let credit = self.channel_credits[usize::from(to.0)].try_take(1)?;
+        Some(SendPermit::OtherCore(to, credit))
     }
 
     /// Sends a request for which [`Core::try_reserve`] has reserved capacity, and returns the
     /// receiver of the reply. A request to the local core runs at once.
     pub(crate) fn send_reserved(
         self: &Rc<Self>,
-        SendPermit(credit): SendPermit,
+        permit: SendPermit,
         request: ShardRequest,
     ) -> Receiver<ShardReply> {
-        let to = credit.as_ref().map(|(to, _)| *to);
-        let (slot, receiver) = self.pending.with(|pending| pending.open(credit));
-        let Some(to) = to else {
-            let reply_to = ReplyTo::local(self.rt.core(), slot);
+        let SendPermit::OtherCore(to, credit) = permit else {
+            let (reply_to, receiver) = self.open_slot();
             self.run(|shard, effects| shard.handle_request(reply_to, request, effects));
             return receiver;
         };
+
+        let (slot, receiver) = self
+            .pending
+            .with(|pending| pending.open(Some((to, credit))));
         self.post(to, MeshMessage::Request { slot, request });
 
         // Replies return the credits, but a reply may wait long for a commit. A probe frees the

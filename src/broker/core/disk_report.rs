@@ -31,17 +31,20 @@ pub(super) async fn run(core: Rc<Core>) {
     let mut last_report: Option<(NodeId, Monotonic)> = None;
     loop {
         core.rt.sleep(CONTROLLER_POLL_INTERVAL).await;
-        let Some(controller) = core
-            .view(report_recipient)
-            .filter(|_| !core.is_shutting_down())
-        else {
-            last_report = None;
-            continue;
+
+        let controller = match core.view(report_recipient) {
+            Some(controller) if !core.is_shutting_down() => controller,
+            _ => {
+                last_report = None;
+                continue;
+            }
         };
+
         let now = core.rt.now();
-        if last_report.is_some_and(|(recipient, sent_at)| {
-            recipient == controller && now.since(sent_at) < REPORT_INTERVAL
-        }) {
+        if let Some((recipient, sent_at)) = last_report
+            && recipient == controller
+            && now.since(sent_at) < REPORT_INTERVAL
+        {
             continue;
         }
         last_report = Some((controller, now));
@@ -67,9 +70,11 @@ fn report_recipient(view: &View<'_>) -> Option<NodeId> {
         && view.boot.is_complete()
         && view.image.node(view.node).is_some()
         && view.has_peers();
-    view.leadership(GroupId::METADATA)
-        .leader
-        .filter(|_| is_needed)
+    if !is_needed {
+        return None;
+    }
+
+    view.leadership(GroupId::METADATA).leader
 }
 
 /// Measures the free disk space and the replica sizes of all cores.
@@ -79,13 +84,11 @@ fn report_recipient(view: &View<'_>) -> Option<NodeId> {
 async fn build_report(core: &Rc<Core>) -> Option<DiskReport> {
     let mut sizes: Vec<PartitionSize> = Vec::new();
     for core_id in (0..core.core_count).map(CoreId) {
-        match core
-            .call(core_id, ShardRequest::PartitionSizes, REPORT_INTERVAL)
-            .await
-        {
-            Ok(ShardReply::PartitionSizes(core_sizes)) => sizes.extend(core_sizes),
-            _ => return None,
-        }
+        let call = core.call(core_id, ShardRequest::PartitionSizes, REPORT_INTERVAL);
+        let Ok(ShardReply::PartitionSizes(core_sizes)) = call.await else {
+            return None;
+        };
+        sizes.extend(core_sizes);
     }
 
     // Measure the free space after the sizes, so that records written in between make the disk look
@@ -121,11 +124,12 @@ fn replica_size(view: &View<'_>, size: &PartitionSize) -> Option<ReplicaSize> {
         .image
         .topic(size.key.topic)?
         .partition(size.key.partition)?;
-    let mut out_of_sync = view.status.out_of_sync(partition.group).iter();
+    let out_of_sync = view.status.out_of_sync(partition.group);
+    let is_in_sync = out_of_sync.iter().all(|lagging| lagging.node != view.node);
+
     Some(ReplicaSize {
         group: partition.group,
         bytes: size.bytes,
-        is_complete: partition.has_replica_on(view.node)
-            && out_of_sync.all(|lagging| lagging.node != view.node),
+        is_complete: partition.has_replica_on(view.node) && is_in_sync,
     })
 }

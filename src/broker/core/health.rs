@@ -64,11 +64,10 @@ pub(crate) async fn check_cluster(core: &Rc<Core>) -> HealthVerdict {
             .values()
             .flat_map(|node_report| node_report.findings.iter().cloned());
 
-        let silent_nodes = Vec::from_iter(
-            unanswered_findings
-                .iter()
-                .filter_map(|finding| finding.node),
-        );
+        let silent_nodes: Vec<NodeId> = unanswered_findings
+            .iter()
+            .filter_map(|finding| finding.node)
+            .collect();
         let cluster_findings = cluster::cluster_findings(view, &responses, &silent_nodes);
         let derived = [
             unanswered_findings,
@@ -93,11 +92,8 @@ pub(crate) async fn may_stop(
 ) -> StopVerdict {
     let ClusterReports { reports, .. } = collect_consistent_reports(core).await;
     core.view(|view| {
-        check_may_stop(
-            &NodeReports::new(view.image, view.status, &reports),
-            node,
-            may_describe,
-        )
+        let responses = NodeReports::new(view.image, view.status, &reports);
+        check_may_stop(&responses, node, may_describe)
     })
 }
 
@@ -115,9 +111,12 @@ async fn collect_consistent_reports(core: &Rc<Core>) -> ClusterReports {
 
     let is_contradicted = core.view(|view| {
         let responses = NodeReports::new(view.image, view.status, &first_round.reports);
-        let partitions = view.image.topics().flat_map(|topic| topic.partitions());
-        let mut groups = partitions.map(|p| p.group).chain([GroupId::METADATA]);
-        groups.any(|group| responses.is_leader_refuted(group, view.leadership(group)))
+        view.image
+            .topics()
+            .flat_map(|topic| topic.partitions())
+            .map(|partition| partition.group)
+            .chain([GroupId::METADATA])
+            .any(|group| responses.is_leader_refuted(group, view.leadership(group)))
     });
     if !is_contradicted || core.rt.now().since(started) > SECOND_ROUND_CUTOFF {
         return first_round;
@@ -130,32 +129,33 @@ async fn collect_consistent_reports(core: &Rc<Core>) -> ClusterReports {
 /// Requests the health report of every node once. Skips nodes whose version has no reports, and
 /// unreachable nodes, which the verdict lists anyway.
 async fn collect_reports(core: &Rc<Core>) -> ClusterReports {
-    let targets = core.other_nodes().into_iter();
-    let targets = targets.filter(|node| peers::supports_call(core, *node, Call::Health));
-    let targets = targets.map(|node| (node, METADATA_CORE)).collect();
+    let targets = core
+        .other_nodes()
+        .into_iter()
+        .filter(|node| peers::supports_call(core, *node, Call::Health))
+        .map(|node| (node, METADATA_CORE))
+        .collect();
+
     // Send to the local cores first, so that they work while the other nodes do.
-    let local_reports = request_core_reports(core).await;
+    let pending = request_core_reports(core).await;
     let replies = call_all(core, targets, NODE_REPORT_WAIT_MAX, || PeerRequest::Health).await;
-    let mut gathered = ClusterReports {
-        reports: [(core.node, merge_core_reports(core, local_reports).await)].into(),
-        unanswered_findings: Vec::new(),
-    };
+    let local_report = merge_core_reports(core, pending).await;
+
+    let mut reports = BTreeMap::from([(core.node, local_report)]);
+    let mut unanswered_findings = Vec::new();
     for ((node, _), reply) in replies {
-        match reply {
-            Some(ShardReply::Remote(PeerResponse::Health(report))) => {
-                gathered.reports.insert(node, *report);
-            }
-            _ if core.can_reach(node) => {
-                let reason =
-                    format!("it did not report its health within {NODE_REPORT_WAIT_MAX:?}");
-                gathered
-                    .unanswered_findings
-                    .extend(unanswered_finding(core, node, reason));
-            }
-            _ => {}
+        if let Some(ShardReply::Remote(PeerResponse::Health(report))) = reply {
+            reports.insert(node, *report);
+        } else if core.can_reach(node) {
+            let reason = format!("it did not report its health within {NODE_REPORT_WAIT_MAX:?}");
+            unanswered_findings.extend(unanswered_finding(core, node, reason));
         }
     }
-    gathered
+
+    ClusterReports {
+        reports,
+        unanswered_findings,
+    }
 }
 
 /// Responds to another node with this node's health report. A new task collects the reports of the
@@ -163,9 +163,9 @@ async fn collect_reports(core: &Rc<Core>) -> ClusterReports {
 pub(super) fn handle_health_request(core: &Rc<Core>, reply_to: ReplyTo) {
     let task_core = Rc::clone(core);
     core.rt.spawn(async move {
-        let report =
-            Box::new(merge_core_reports(&task_core, request_core_reports(&task_core).await).await);
-        task_core.respond_to_peer(reply_to, PeerResponse::Health(report));
+        let pending = request_core_reports(&task_core).await;
+        let report = merge_core_reports(&task_core, pending).await;
+        task_core.respond_to_peer(reply_to, PeerResponse::Health(Box::new(report)));
     });
 }
 
@@ -184,12 +184,8 @@ async fn request_core_reports(core: &Rc<Core>) -> PendingCoreReports {
     let mut receivers = Vec::new();
     for core_id in (0..core.core_count).map(CoreId) {
         let time_left = deadline.since(core.rt.now());
-        let send = timeout(
-            &core.rt,
-            time_left,
-            core.send_request(core_id, ShardRequest::Health),
-        );
-        receivers.push(send.await.ok());
+        let send = core.send_request(core_id, ShardRequest::Health);
+        receivers.push(timeout(&core.rt, time_left, send).await.ok());
     }
 
     PendingCoreReports {
@@ -201,23 +197,23 @@ async fn request_core_reports(core: &Rc<Core>) -> PendingCoreReports {
 /// Waits for the reports of this node's cores, and merges them into the node's report. A core that
 /// misses the deadline makes the node unfit.
 async fn merge_core_reports(core: &Core, pending: PendingCoreReports) -> HealthReport {
-    let time_left = || pending.deadline.since(core.rt.now());
     let mut merged = HealthReport::default();
     for (core_id, receiver) in pending.receivers.into_iter().enumerate() {
         let reply = match receiver {
-            Some(receiver) => core.wait_for_reply(receiver, time_left()).await.ok(),
+            Some(receiver) => {
+                let time_left = pending.deadline.since(core.rt.now());
+                core.wait_for_reply(receiver, time_left).await.ok()
+            }
             None => None,
         };
-        match reply {
-            Some(ShardReply::Health(report)) => merged.merge(*report),
-            _ => {
-                let reason =
-                    format!("core {core_id} did not answer within {CORE_REPORT_WAIT_MAX:?}");
-                merged
-                    .findings
-                    .extend(unanswered_finding(core, core.node, reason));
-                merged.is_node_unusable = true;
-            }
+
+        if let Some(ShardReply::Health(report)) = reply {
+            merged.merge(*report);
+        } else {
+            let reason = format!("core {core_id} did not answer within {CORE_REPORT_WAIT_MAX:?}");
+            let findings = unanswered_finding(core, core.node, reason);
+            merged.findings.extend(findings);
+            merged.is_node_unusable = true;
         }
     }
 
@@ -230,33 +226,26 @@ async fn merge_core_reports(core: &Core, pending: PendingCoreReports) -> HealthR
 /// An idle link shows no failure by itself, and followers exchange no messages until they need an
 /// election.
 pub(super) async fn report_core_health(core: &Core, reply_to: ReplyTo) {
-    // Every core of every version responds to this request at once, if only with a refusal.
-    let probe = || PeerRequest::Quorum;
-    let replies = call_all(
-        core,
-        core.view(local_groups::peer_cores),
-        LINK_PROBE_WAIT_MAX,
-        probe,
-    )
-    .await;
-    let from = core.rt.core();
-    let broken = replies.into_iter().filter(|(_, reply)| reply.is_none());
-    let broken = broken.map(|((node, core_id), _)| CoreLink {
-        local_core: from,
-        peer_node: node,
-        peer_core: core_id,
-    });
+    // Every core of every version responds to `Quorum` at once, if only with a refusal.
+    let targets = core.view(local_groups::peer_cores);
+    let replies = call_all(core, targets, LINK_PROBE_WAIT_MAX, || PeerRequest::Quorum).await;
+    let broken_links = replies
+        .into_iter()
+        .filter(|(_, reply)| reply.is_none())
+        .map(|((peer_node, peer_core), _)| CoreLink {
+            local_core: core.rt.core(),
+            peer_node,
+            peer_core,
+        })
+        .collect();
+
     let tier_status = collect_status(core).await;
-    let mut report = HealthReport {
-        broken_links: broken.collect(),
-        ..core.shard.with(|shard| shard.health_report())
-    };
-    report
-        .findings
-        .extend(core.view(|view| tier::summarize(view, tier_status)));
-    report
-        .findings
-        .extend(core.view(|view| low_disk::summarize(view, &core.log)));
+    let mut report = core.shard.with(|shard| shard.health_report());
+    report.broken_links = broken_links;
+    core.view(|view| {
+        report.findings.extend(tier::summarize(view, tier_status));
+        report.findings.extend(low_disk::summarize(view, &core.log));
+    });
 
     core.deliver_reply(reply_to, ShardReply::Health(Box::new(report)));
 }
@@ -285,17 +274,18 @@ pub(super) async fn call_all(
     remaining.retain(|(node, _)| core.can_reach(*node));
 
     while !remaining.is_empty() && core.rt.now() < deadline && !core.is_shutting_down() {
-        let requests = remaining.iter().filter_map(|&(node, core_id)| {
-            let (guard, receiver) =
-                peers::send_supported_request(core, node, core_id, make_request())?;
-            Some(((node, core_id), guard, receiver))
-        });
-        // Collecting sends all requests before the first reply is awaited.
-        for (target, _guard, receiver) in requests.collect::<Vec<_>>() {
-            if let Ok(reply) = core
-                .wait_for_reply(receiver, deadline.since(core.rt.now()))
-                .await
-            {
+        // Send all requests before the first reply is awaited.
+        let mut pending = Vec::new();
+        for &(node, core_id) in &remaining {
+            let sent = peers::send_supported_request(core, node, core_id, make_request());
+            if let Some((guard, receiver)) = sent {
+                pending.push(((node, core_id), guard, receiver));
+            }
+        }
+
+        for (target, _guard, receiver) in pending {
+            let time_left = deadline.since(core.rt.now());
+            if let Ok(reply) = core.wait_for_reply(receiver, time_left).await {
                 replies.insert(target, Some(reply));
                 remaining.remove(&target);
             }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_consensus::{ConsensusInput, PeerMessage};
+use corelog_coordinator::CoordinatorRequest;
 
 use super::core::Core;
 use super::tier::read_probes;
@@ -32,10 +33,12 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
             MeshMessage::CreditProbe { slot } => {
                 core.post(from, MeshMessage::CreditReturn { slot })
             }
-            MeshMessage::CreditReturn { slot } => drop(
-                core.pending
-                    .with(|pending| pending.release_credits(from, slot)),
-            ),
+            MeshMessage::CreditReturn { slot } => {
+                let credits = core
+                    .pending
+                    .with(|pending| pending.release_credits(from, slot));
+                drop(credits);
+            }
             MeshMessage::WatchNotice(notice) => watches::deliver_notice(core, notice),
             MeshMessage::ChangeWatches(watches, change) => {
                 core.run(|shard, effects| shard.change_watches(&watches, change, effects))
@@ -50,15 +53,15 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
                 .shard
                 .with(|shard| shard.update_leaders_from_core(updates)),
             MeshMessage::Resigned(node, groups) => record_resignations(core, node, &groups),
-            MeshMessage::Isr(from, updates) => {
-                drop(core.shard.with(|shard| shard.update_isr(from, updates)))
+            MeshMessage::Isr(node, updates) => {
+                core.shard.with(|shard| shard.update_isr(node, updates));
             }
             MeshMessage::Reachability(node, reachability) => core
                 .shard
                 .with(|shard| shard.update_reachability(node, reachability)),
-            MeshMessage::WitnessReports(witnessed) => core
+            MeshMessage::WitnessReports(reports) => core
                 .shard
-                .with(|shard| shard.leaders_mut().set_witness_reports(witnessed)),
+                .with(|shard| shard.leaders_mut().set_witness_reports(reports)),
             MeshMessage::ElectPreferred(node) => {
                 preferred_election::end_backoff_on_core(core, node)
             }
@@ -83,7 +86,9 @@ fn step_raft(core: &Rc<Core>, message: PeerMessage) {
     core.run(|shard, effects| {
         shard.apply_leader_log_start(&message, effects);
         let admitted = shard.replicate(effects, |cx| follower::admit(message, cx, &core.log));
-        effects.consensus_inputs.extend(admitted);
+        if let Some(input) = admitted {
+            effects.consensus_inputs.push(input);
+        }
     });
 }
 
@@ -98,13 +103,21 @@ fn record_resignations(core: &Core, from: NodeId, groups: &[GroupId]) {
 /// Both nodes have agreed on a version, so a frame that cannot be decoded means corruption or a
 /// bug. Such a frame is logged and dropped.
 pub(crate) fn handle_peer_frame(core: &Rc<Core>, from: NodeId, bytes: Bytes) {
-    match Frame::decode(bytes) {
-        Ok(Frame::Raft(message)) => route_raft_message(core, message.with_sender(from)),
-        Ok(Frame::Request {
+    let Ok(frame) = Frame::decode(bytes) else {
+        tracing::warn!(
+            node = from.0,
+            "dropping a frame from another node that cannot be decoded"
+        );
+        return;
+    };
+
+    match frame {
+        Frame::Raft(message) => route_raft_message(core, message.with_sender(from)),
+        Frame::Request {
             reply_core,
             slot,
             request,
-        }) => {
+        } => {
             let reply_to = ReplyTo {
                 node: Some(from),
                 core: reply_core,
@@ -112,25 +125,21 @@ pub(crate) fn handle_peer_frame(core: &Rc<Core>, from: NodeId, bytes: Bytes) {
             };
             handle_peer_request(core, reply_to, request);
         }
-        Ok(Frame::Response { slot, response }) => handle_peer_response(core, from, slot, response),
-        Ok(Frame::Disk(report)) => core
+        Frame::Response { slot, response } => handle_peer_response(core, from, slot, response),
+        Frame::Disk(report) => core
             .shard
             .with(|shard| shard.update_disk_usage(from, &report)),
-        Ok(Frame::EarlyDrop(ends)) => {
+        Frame::EarlyDrop(ends) => {
             core.run(|shard, effects| shard.request_early_drops(from, &ends, effects));
         }
-        Ok(Frame::ElectPreferred(node)) => preferred_election::end_backoff_on_node(core, node),
-        Ok(Frame::Leaders(updates)) => handle_leader_updates(core, from, &updates),
-        Ok(Frame::Isr(updates)) => {
+        Frame::ElectPreferred(node) => preferred_election::end_backoff_on_node(core, node),
+        Frame::Leaders(updates) => handle_leader_updates(core, from, &updates),
+        Frame::Isr(updates) => {
             // Forward all updates, not only those that are new to this core. Another core may have
             // received a different ISR from a leader on this node.
             core.post_to_other_cores(|| MeshMessage::Isr(from, updates.clone()));
             core.shard.with(|shard| shard.update_isr(from, updates));
         }
-        Err(_) => tracing::warn!(
-            node = from.0,
-            "dropping a frame from another node that cannot be decoded"
-        ),
     }
 }
 
@@ -159,14 +168,10 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
         PeerRequest::Admin(request) => ShardRequest::Admin(request),
         PeerRequest::Quorum => ShardRequest::Quorum,
         PeerRequest::Markers(items) => ShardRequest::WriteMarkers(items),
-        PeerRequest::Transaction(group, request) => coordinate(
-            group,
-            corelog_coordinator::CoordinatorRequest::Transaction(request),
-        ),
-        PeerRequest::Share(group, request) => coordinate(
-            group,
-            corelog_coordinator::CoordinatorRequest::Share(request),
-        ),
+        PeerRequest::Transaction(group, request) => {
+            coordinate(group, CoordinatorRequest::Transaction(request))
+        }
+        PeerRequest::Share(group, request) => coordinate(group, CoordinatorRequest::Share(request)),
         PeerRequest::EndOffset(group) => ShardRequest::from_forwarded(
             ForwardedRequest::Offset(group, OffsetQuery::Latest),
             core.rt.now(),
@@ -215,10 +220,11 @@ fn handle_leader_updates(core: &Core, from: NodeId, updates: &[LeaderAnnouncemen
         core.post_to_other_cores(|| MeshMessage::Leaders(changed.clone()));
     }
 
-    let resigned = updates
+    let resigned: Vec<GroupId> = updates
         .iter()
-        .filter(|update| update.leadership.leader.is_none());
-    let resigned: Vec<GroupId> = resigned.map(|update| update.group).collect();
+        .filter(|update| update.leadership.leader.is_none())
+        .map(|update| update.group)
+        .collect();
     if !resigned.is_empty() {
         core.post_to_other_cores(|| MeshMessage::Resigned(from, resigned.clone()));
         record_resignations(core, from, &resigned);
@@ -228,13 +234,12 @@ fn handle_leader_updates(core: &Core, from: NodeId, updates: &[LeaderAnnouncemen
 /// Handles the event that a connection of this core to `node` has opened, or the last one has
 /// closed.
 pub(crate) fn handle_reachability_change(core: &Rc<Core>, node: NodeId, is_reachable: bool) {
-    core.run(|_, effects| {
-        effects.consensus_inputs.push(if is_reachable {
-            ConsensusInput::Reachable { node }
-        } else {
-            ConsensusInput::Unreachable { node }
-        });
-    });
+    let input = if is_reachable {
+        ConsensusInput::Reachable { node }
+    } else {
+        ConsensusInput::Unreachable { node }
+    };
+    core.run(|_, effects| effects.consensus_inputs.push(input));
 
     // In both cases the node may have missed announcements.
     core.informed_nodes.with(|informed| informed.remove(&node));
@@ -251,6 +256,7 @@ pub(crate) fn handle_reachability_change(core: &Rc<Core>, node: NodeId, is_reach
         core.post_to_other_cores(|| MeshMessage::Reachability(node, reachability));
     }
 
+    // Fail the requests to that node now, or they would wait for their timeouts.
     if !is_reachable {
         drop(core.pending.with(|pending| pending.close_for_node(node)));
     }
@@ -268,11 +274,8 @@ pub(crate) fn handle_replaced_directory(core: &Rc<Core>, node: NodeId) {
 /// Handles the event that frames to `node` may have been lost, even if it stayed reachable. The
 /// node will receive all announcements again.
 pub(crate) fn handle_lost_frames(core: &Rc<Core>, node: NodeId) {
-    core.run(|_, effects| {
-        effects
-            .consensus_inputs
-            .push(ConsensusInput::Suspected { node })
-    });
+    let input = ConsensusInput::Suspected { node };
+    core.run(|_, effects| effects.consensus_inputs.push(input));
     core.informed_nodes.with(|informed| informed.remove(&node));
 
     // A request may have been queued for a connection that could not be opened. Fail it now, or it

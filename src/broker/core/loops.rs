@@ -24,22 +24,22 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// once.
 pub(super) fn spawn(core: &Rc<Core>) {
     let rt = &core.rt;
-    let clone_core = || Rc::clone(core);
     if rt.core() == METADATA_CORE {
         if core.view(|view| view.boot.has_peers()) {
-            let task_core = clone_core();
+            let task_core = Rc::clone(core);
             rt.spawn(async move { controller::catch_up_at_start(&task_core).await });
         }
-        rt.spawn(warn_if_not_finalized(clone_core()));
-        rt.spawn(clock_file::write_periodically(clone_core()));
-        rt.spawn(witness::run(clone_core()));
-        rt.spawn(disk_report::run(clone_core()));
+        rt.spawn(warn_if_not_finalized(Rc::clone(core)));
+        rt.spawn(clock_file::write_periodically(Rc::clone(core)));
+        rt.spawn(witness::run(Rc::clone(core)));
+        rt.spawn(disk_report::run(Rc::clone(core)));
     }
-    rt.spawn(log_event_loop(clone_core()));
-    rt.spawn(consensus_flush_loop(clone_core()));
-    rt.spawn(tick_loop(clone_core()));
-    rt.spawn(scrub_and_sweep(clone_core()));
-    rt.spawn(upkeep_loop(clone_core()));
+
+    rt.spawn(log_event_loop(Rc::clone(core)));
+    rt.spawn(consensus_flush_loop(Rc::clone(core)));
+    rt.spawn(tick_loop(Rc::clone(core)));
+    rt.spawn(scrub_and_sweep(Rc::clone(core)));
+    rt.spawn(upkeep_loop(Rc::clone(core)));
 }
 
 /// Passes the log's events, such as completed flushes, to the shard.
@@ -78,11 +78,10 @@ async fn tick_loop(core: Rc<Core>) {
 
         for report in core.step_replication(|cx| cx.state.reassignment_reports(&cx.view)) {
             let task_core = Rc::clone(&core);
-            // Ignore the result, because a later tick repeats a failed report.
             core.rt.spawn(async move {
-                drop(
-                    controller::send_admin_request(&task_core, report, REPORT_RETRY_INTERVAL).await,
-                )
+                // Ignore the result, because a later tick repeats a failed report.
+                let _ =
+                    controller::send_admin_request(&task_core, report, REPORT_RETRY_INTERVAL).await;
             });
         }
     }
@@ -142,7 +141,8 @@ async fn scrub_and_sweep(core: Rc<Core>) {
 async fn warn_if_not_finalized(core: Rc<Core>) {
     while core.view(|view| view.image.feature_level()) < LEVEL_OF_SAFETY_RULES {
         if let Some(warning) = core.view(feature_level_warning) {
-            return tracing::warn!("{warning}");
+            tracing::warn!("{warning}");
+            return;
         }
         core.rt.sleep(UPKEEP_INTERVAL).await;
     }

@@ -69,12 +69,13 @@ pub(super) fn response_traffic(response: &PeerResponse) -> FramePriority {
 fn concat_batches(fetched: FetchedPartition) -> Result<Bytes> {
     let fetched = fetched.require_high_watermark()?;
     if fetched.is_downloading() {
-        Err(Error::OffsetNotAvailable)
-    } else if fetched.bytes() <= ORIGINAL_BYTES_MAX as u64 {
-        Ok(fetched.batches.concat().into())
-    } else {
-        Err(Error::TooLarge)
+        return Err(Error::OffsetNotAvailable);
     }
+    if fetched.bytes() > ORIGINAL_BYTES_MAX as u64 {
+        return Err(Error::TooLarge);
+    }
+
+    Ok(fetched.batches.concat().into())
 }
 
 #[cfg(test)]

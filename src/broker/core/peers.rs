@@ -50,12 +50,15 @@ pub(crate) fn remote_owner(core: &Core, node: NodeId, group: GroupId) -> CoreId 
 /// assumed to support only the lowest feature level.
 pub(crate) fn supports_call(core: &Core, node: NodeId, call: Call) -> bool {
     let level = call.feature_level();
-    let level_max = core.view(|view| {
-        let node = view.image.node(node);
-        node.map(|node| *node.supported_levels.end())
-    });
-    level <= *SUPPORTED_FEATURE_LEVELS.start()
-        || level_max.is_some_and(|level_max| level_max >= level)
+    if level <= *SUPPORTED_FEATURE_LEVELS.start() {
+        return true;
+    }
+
+    core.view(|view| {
+        view.image
+            .node(node)
+            .is_some_and(|registered| level <= *registered.supported_levels.end())
+    })
 }
 
 /// Returns whether the cluster has finalized the feature level that `call` needs.
@@ -71,8 +74,9 @@ pub(crate) async fn call_node(
     request: PeerRequest,
     wait_max: Duration,
 ) -> Result<PeerResponse, PeerCallError> {
-    let pending = send_request(core, node, remote_core, request);
-    let (_guard, receiver) = pending.ok_or(PeerCallError::NotSent)?;
+    let Some((_guard, receiver)) = send_request(core, node, remote_core, request) else {
+        return Err(PeerCallError::NotSent);
+    };
 
     match timeout(&core.rt, wait_max, receiver).await {
         Ok(Some(ShardReply::Remote(response))) => Ok(response),
@@ -119,6 +123,9 @@ pub(super) fn send_supported_request(
         slot,
         request,
     };
-    let is_sent = core.peers.send(node, remote_core, traffic, frame.encode());
-    is_sent.then_some((guard, receiver))
+    if !core.peers.send(node, remote_core, traffic, frame.encode()) {
+        return None;
+    }
+
+    Some((guard, receiver))
 }

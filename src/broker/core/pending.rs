@@ -42,7 +42,7 @@ impl PendingRequests {
     /// Returns the call that waits in `slot` for a response from `node`, if there is one.
     pub(crate) fn awaited_call(&self, node: NodeId, slot: u64) -> Option<Call> {
         let (peer, call) = self.by_slot.get(slot)?.peer_call?;
-        (peer == node).then_some(call)
+        if peer == node { Some(call) } else { None }
     }
 
     /// Opens a slot for a reply from this node, and returns its number and its receiver.
@@ -78,10 +78,12 @@ impl PendingRequests {
     /// Removes all requests to `node`, whose connection is lost, and returns their senders. The
     /// caller drops the senders outside of any borrow.
     pub(crate) fn close_for_node(&mut self, node: NodeId) -> Vec<Sender<ShardReply>> {
-        let slots = self.by_slot.iter();
-        let slots =
-            slots.filter(|(_, request)| request.peer_call.is_some_and(|(peer, _)| peer == node));
-        let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
+        let slots: Vec<u64> = self
+            .by_slot
+            .iter()
+            .filter(|(_, request)| request.peer_call.is_some_and(|(peer, _)| peer == node))
+            .map(|(slot, _)| slot)
+            .collect();
 
         slots.iter().filter_map(|slot| self.take(*slot)).collect()
     }
@@ -89,17 +91,23 @@ impl PendingRequests {
     /// Removes and returns the credits of all requests to `core` through `last_slot`, which that
     /// core has received. The caller drops the credits outside of any borrow.
     pub(crate) fn release_credits(&mut self, core: CoreId, last_slot: u64) -> Vec<Credit> {
-        let holds_credit =
-            |request: &PendingRequest| request.credit.as_ref().is_some_and(|(to, _)| *to == core);
-        let slots = self
+        let slots: Vec<u64> = self
             .by_slot
             .iter()
-            .filter(|(slot, request)| *slot <= last_slot && holds_credit(request));
-        let slots: Vec<u64> = slots.map(|(slot, _)| slot).collect();
-        let credits = slots
-            .into_iter()
-            .filter_map(|slot| self.by_slot.get_mut(slot)?.credit.take());
-        credits.map(|(_, credit)| credit).collect()
+            .filter(|(slot, _)| *slot <= last_slot)
+            .filter(|(_, request)| matches!(request.credit, Some((to, _)) if to == core))
+            .map(|(slot, _)| slot)
+            .collect();
+
+        let mut credits = Vec::new();
+        for slot in slots {
+            if let Some(request) = self.by_slot.get_mut(slot)
+                && let Some((_, credit)) = request.credit.take()
+            {
+                credits.push(credit);
+            }
+        }
+        credits
     }
 
     /// Closes `slot` and returns its sender, or `None` if it was already closed. The caller sends

@@ -51,18 +51,19 @@ type HasEnoughResponses = fn(&MetadataImage, &[QuorumReadResponse]) -> bool;
 /// succeeds. Called by the upkeep loop. A replica that gets no permit tries again in its next
 /// round.
 pub(super) fn renew_in_background(core: &Rc<Core>, due_deletions: Vec<(GroupId, DeletionPlan)>) {
-    if !core
+    let is_started = core
         .shard
-        .with(|shard| shard.start_quorum_read(due_deletions.len()))
-    {
+        .with(|shard| shard.start_quorum_read(due_deletions.len()));
+    if !is_started {
         return;
     }
 
     let task_core = Rc::clone(core);
     core.rt.spawn(async move {
-        let permit = quorum_read(&task_core)
-            .await
-            .filter(|_| !task_core.is_shutting_down());
+        let mut permit = quorum_read(&task_core).await;
+        if task_core.is_shutting_down() {
+            permit = None;
+        }
         task_core.run(|shard, effects| shard.end_quorum_read(permit, due_deletions, effects));
     });
 }
@@ -74,7 +75,11 @@ pub(super) fn renew_in_background(core: &Rc<Core>, due_deletions: Vec<(GroupId, 
 /// `TimedOut` if there is no controller quorum, or this node is cut off from it.
 pub(crate) async fn wait_for_permit(core: &Rc<Core>) -> Result<()> {
     let deadline = core.rt.now() + QUORUM_WAIT_MAX;
-    while core.view(|view| view.has_peers()) && quorum_read(core).await.is_none() {
+    while core.view(|view| view.has_peers()) {
+        if quorum_read(core).await.is_some() {
+            break;
+        }
+
         if core.is_shutting_down() {
             return Err(Error::Stopping);
         }
@@ -102,13 +107,17 @@ pub(crate) async fn ensure_name_lease(core: &Rc<Core>) -> bool {
         return true;
     }
 
-    let turn = core
+    let renewal_lock = core
         .shard
         .with(|shard| shard.name_lease_mut().renewal_lock());
     let renewing = async {
         // One request renews the lease for all that wait.
-        let _turn = turn.take(1).await;
-        while !is_held() && !core.is_shutting_down() && !renew_lease(core).await {
+        let _guard = renewal_lock.take(1).await;
+        while !is_held() && !core.is_shutting_down() {
+            if renew_lease(core).await {
+                break;
+            }
+
             // Once the outage is longer than an election, refuse requests at once. Heartbeats wait
             // behind them on their connections.
             let failing_for = core.shard.with(|shard| {
@@ -140,23 +149,30 @@ pub(crate) async fn compare_clocks(core: &Rc<Core>) {
 /// majority confirms the controller, this node does not catch up, or the members have changed.
 async fn quorum_read(core: &Rc<Core>) -> Option<DeletionPermit> {
     let started = core.rt.now();
+    // The predicate never ends the poll early, so each reachable member can respond.
     let witnesses = poll_members_and_clocks(core, |_, _| false).await;
     let polled_members = core.view(|view| member_nodes(view.image));
+
     let quorum = controller::describe_quorum(core).await.ok()?;
-    if !is_controller_confirmed(&quorum, &witnesses)
-        || !finish_quorum_read(core, &quorum, started).await
-    {
+    if !is_controller_confirmed(&quorum, &witnesses) {
         return None;
     }
+    if !finish_quorum_read(core, &quorum, started).await {
+        return None;
+    }
+
     let now = core.rt.now();
     let wall = core.rt.wall();
     let time = core
         .shard
         .with(|shard| shard.env().clock.agreed_time(now, wall));
+
     // Catching up may have changed the members. A majority of the old members need not be one of
     // the new.
-    core.view(|view| member_nodes(view.image) == polled_members)
-        .then_some(DeletionPermit { time })
+    if core.view(|view| member_nodes(view.image)) != polled_members {
+        return None;
+    }
+    Some(DeletionPermit { time })
 }
 
 /// Renews the lease on topic names by a quorum read that waits only for a majority. Returns whether
@@ -206,13 +222,13 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
     let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
     let mut others = core.view(|view| member_nodes(view.image));
     others.retain(|node| *node != core.node && core.can_reach(*node));
-    let send = |node| {
-        Some((
-            node,
-            peers::send_request(core, node, METADATA_CORE, PeerRequest::Quorum)?,
-        ))
-    };
-    let mut pending: Vec<_> = others.into_iter().filter_map(send).collect();
+
+    let mut pending = Vec::new();
+    for node in others {
+        if let Some(sent) = peers::send_request(core, node, METADATA_CORE, PeerRequest::Quorum) {
+            pending.push((node, sent));
+        }
+    }
 
     let mut witnesses = Vec::new();
     let local_reply = core.call(METADATA_CORE, ShardRequest::Quorum, RESPONSE_WAIT_MAX);
@@ -223,13 +239,13 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
 
     let collect_responses = poll_fn(|cx| {
         pending.retain_mut(|(node, (_guard, receiver))| {
-            let polled = Pin::new(receiver).poll(cx);
-            if let Poll::Ready(Some(ShardReply::Remote(PeerResponse::Quorum(quorum, clock)))) =
-                &polled
-            {
-                witnesses.push(QuorumReadResponse::new(*node, quorum, *clock));
+            let Poll::Ready(reply) = Pin::new(receiver).poll(cx) else {
+                return true;
+            };
+            if let Some(ShardReply::Remote(PeerResponse::Quorum(quorum, clock))) = reply {
+                witnesses.push(QuorumReadResponse::new(*node, &quorum, clock));
             }
-            polled.is_pending()
+            false
         });
 
         if pending.is_empty() || core.view(|view| is_enough(view.image, &witnesses)) {
@@ -239,6 +255,7 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
         }
     });
 
+    // After a timeout, the caller decides by the responses that have arrived.
     let _ = timeout(&core.rt, deadline.since(core.rt.now()), collect_responses).await;
     witnesses
 }

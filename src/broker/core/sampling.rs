@@ -71,19 +71,20 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
         .with(|shard| shard.coordinators_mut().hosting_groups());
     for host in hosts {
         let mut next = Some(ProgressCursor::default());
-        while let Some(bookmark) = next {
+        while let Some(cursor) = next {
             let page = core
                 .shard
-                .with(|shard| shard.coordinator_progress(host, &bookmark));
+                .with(|shard| shard.coordinator_progress(host, &cursor));
 
-            let keys = page.rows.iter().map(|row| PartitionKey {
-                topic: row.topic,
-                partition: row.partition,
-            });
-            core.view(|view| {
-                remote_partitions
-                    .extend(keys.filter(|key| survey::needs_remote_offsets(view, *key)))
-            });
+            for row in &page.rows {
+                let key = PartitionKey {
+                    topic: row.topic,
+                    partition: row.partition,
+                };
+                if core.view(|view| survey::needs_remote_offsets(view, key)) {
+                    remote_partitions.insert(key);
+                }
+            }
 
             next = page.next;
             sample.pages.push(page.rows);
@@ -93,11 +94,9 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
 
     let mut silent_nodes = BTreeSet::new();
     while !remote_partitions.is_empty() {
-        let keys =
-            std::iter::from_fn(|| remote_partitions.pop_first()).take(CONCURRENT_REQUESTS_MAX);
-        let keys: Vec<PartitionKey> = keys.collect();
-        let log_start_request =
-            |group| PeerRequest::Forwarded(ForwardedRequest::Offset(group, OffsetQuery::Earliest));
+        let keys: Vec<PartitionKey> = std::iter::from_fn(|| remote_partitions.pop_first())
+            .take(CONCURRENT_REQUESTS_MAX)
+            .collect();
 
         fetch_remote_offsets(
             core,
@@ -110,7 +109,7 @@ pub(crate) async fn sample_groups(core: &Core) -> GroupsSample {
         fetch_remote_offsets(
             core,
             &keys,
-            log_start_request,
+            |group| PeerRequest::Forwarded(ForwardedRequest::Offset(group, OffsetQuery::Earliest)),
             &mut silent_nodes,
             &mut sample.remote_log_starts,
         )
@@ -132,23 +131,32 @@ async fn fetch_remote_offsets(
     offsets: &mut BTreeMap<PartitionKey, Offset>,
 ) {
     let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
-    let requests = keys.iter().filter_map(|&key| {
-        let leader = remote_leader(core, key);
-        let leader = leader
-            .filter(|leader| core.can_reach(leader.node) && !silent_nodes.contains(&leader.node))?;
-        let pending = send_request(core, leader.node, leader.core, make_request(leader.group))?;
-        Some((key, leader.node, pending))
-    });
-    // Collecting sends all requests before the first response is awaited.
-    for (key, node, (_guard, receiver)) in requests.collect::<Vec<_>>() {
-        match core
-            .wait_for_reply(receiver, deadline.since(core.rt.now()))
-            .await
-        {
-            Ok(ShardReply::Remote(PeerResponse::Offset(offset))) => {
-                offsets.extend(offset.map(|offset| (key, offset)))
-            }
-            _ => drop(silent_nodes.insert(node)),
+
+    // Send all requests before the first response is awaited.
+    let mut pending = Vec::new();
+    for &key in keys {
+        let Some(leader) = remote_leader(core, key) else {
+            continue;
+        };
+        if !core.can_reach(leader.node) || silent_nodes.contains(&leader.node) {
+            continue;
+        }
+
+        let request = make_request(leader.group);
+        if let Some(sent) = send_request(core, leader.node, leader.core, request) {
+            pending.push((key, leader.node, sent));
+        }
+    }
+
+    for (key, node, (_guard, receiver)) in pending {
+        let time_left = deadline.since(core.rt.now());
+        let reply = core.wait_for_reply(receiver, time_left).await;
+        let Ok(ShardReply::Remote(PeerResponse::Offset(lookup))) = reply else {
+            silent_nodes.insert(node);
+            continue;
+        };
+        if let Ok(offset) = lookup {
+            offsets.insert(key, offset);
         }
     }
 }

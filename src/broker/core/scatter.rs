@@ -56,17 +56,7 @@ pub(crate) async fn write_markers(core: &Rc<Core>, parts: Vec<MarkerPart>) -> Ou
             epoch_rule: part.epoch_rule,
         })
     });
-    let locate = |key| match remote_leader(core, key) {
-        Some(RemoteLeader {
-            group,
-            node,
-            core: owner,
-        }) => {
-            let node = Some(node);
-            Ok((group, CoreAddress { node, core: owner }))
-        }
-        None => locate_on_this_node(core, key),
-    };
+
     let unpack_reply = |reply| match reply {
         ShardReply::Produce(written) | ShardReply::Remote(PeerResponse::Produced(written)) => {
             written
@@ -81,7 +71,7 @@ pub(crate) async fn write_markers(core: &Rc<Core>, parts: Vec<MarkerPart>) -> Ou
     scatter_gather(
         core,
         keyed.collect(),
-        locate,
+        |key| locate_leader(core, key),
         MARKER_WAIT_MAX,
         ShardRequest::WriteMarkers,
         unpack_reply,
@@ -105,11 +95,11 @@ pub(crate) fn remote_leader(core: &Core, key: PartitionKey) -> Option<RemoteLead
         Some((group, view.leadership(group)))
     })?;
     let node = leadership.leader.filter(|leader| *leader != core.node)?;
-    let owner = peers::remote_owner(core, node, group);
+
     Some(RemoteLeader {
         group,
         node,
-        core: owner,
+        core: peers::remote_owner(core, node, group),
     })
 }
 
@@ -121,11 +111,10 @@ pub(crate) async fn scatter<I, T>(
     make_request: impl Fn(Vec<I>) -> ShardRequest,
     unpack_reply: impl Fn(ShardReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    let locate = |key| locate_on_this_node(core, key);
     scatter_gather(
         core,
         parts,
-        locate,
+        |key| locate_on_this_node(core, key),
         SCATTER_WAIT_MAX,
         make_request,
         unpack_reply,
@@ -136,13 +125,25 @@ pub(crate) async fn scatter<I, T>(
 /// Returns a partition's Raft group, and the address of the local core that owns it.
 fn locate_on_this_node(core: &Core, key: PartitionKey) -> Result<(GroupId, CoreAddress)> {
     let (group, owner) = route(core, key)?;
-    Ok((
-        group,
-        CoreAddress {
-            node: None,
-            core: owner,
-        },
-    ))
+    let address = CoreAddress {
+        node: None,
+        core: owner,
+    };
+    Ok((group, address))
+}
+
+/// Returns a partition's Raft group, and the address of its leader's core. Falls back to the local
+/// core if no other node is known to lead.
+fn locate_leader(core: &Core, key: PartitionKey) -> Result<(GroupId, CoreAddress)> {
+    let Some(leader) = remote_leader(core, key) else {
+        return locate_on_this_node(core, key);
+    };
+
+    let address = CoreAddress {
+        node: Some(leader.node),
+        core: leader.core,
+    };
+    Ok((leader.group, address))
 }
 
 /// Groups `parts` by the core that `locate` returns, sends one request to each core, and returns
@@ -158,12 +159,14 @@ async fn scatter_gather<I, T>(
     let mut outcomes: Vec<Option<Result<T>>> = Vec::new();
     let mut by_address: BTreeMap<CoreAddress, (Vec<usize>, Vec<I>)> = BTreeMap::new();
     for (index, (key, make_item)) in parts.into_iter().enumerate() {
-        let located = locate(key);
-        outcomes.push(located.as_ref().err().cloned().map(Err));
-        if let Ok((group, address)) = located {
-            let (indexes, items) = by_address.entry(address).or_default();
-            indexes.push(index);
-            items.push(make_item(group));
+        match locate(key) {
+            Ok((group, address)) => {
+                outcomes.push(None);
+                let (indexes, items) = by_address.entry(address).or_default();
+                indexes.push(index);
+                items.push(make_item(group));
+            }
+            Err(error) => outcomes.push(Some(Err(error))),
         }
     }
 
@@ -171,17 +174,13 @@ async fn scatter_gather<I, T>(
     let time_left = || deadline.since(core.rt.now());
     let mut pending = Vec::new();
     for (address, (indexes, items)) in by_address {
-        let sent = timeout(
-            &core.rt,
-            time_left(),
-            send_to_core(core, address, make_request(items)),
-        )
-        .await;
+        let send = send_to_core(core, address, make_request(items));
+        let sent = timeout(&core.rt, time_left(), send).await;
         pending.push((address, indexes, sent));
     }
 
     for (address, indexes, sent) in pending {
-        let reply = match sent {
+        let mut reply = match sent {
             Ok(Some((_guard, receiver))) => core
                 .wait_for_reply(receiver, time_left())
                 .await
@@ -191,12 +190,10 @@ async fn scatter_gather<I, T>(
 
         // After a missing or malformed response, the other node may still have executed the parts.
         // `TimedOut` reports that their outcome is unknown.
-        let is_complete = reply.as_ref().is_ok_and(|r| r.len() == indexes.len());
-        let reply = if address.node.is_some() && !is_complete {
-            Err(Error::TimedOut)
-        } else {
-            reply
-        };
+        let is_complete = matches!(&reply, Ok(received) if received.len() == indexes.len());
+        if address.node.is_some() && !is_complete {
+            reply = Err(Error::TimedOut);
+        }
         store_outcomes(&mut outcomes, &indexes, reply);
     }
 
@@ -235,7 +232,11 @@ pub(crate) fn store_outcomes<T>(
 ) {
     match reply {
         Ok(received) => {
-            assert_eq!(received.len(), indexes.len());
+            assert_eq!(
+                received.len(),
+                indexes.len(),
+                "a reply has one outcome per item"
+            );
             for (index, outcome) in indexes.iter().zip(received) {
                 outcomes[*index] = Some(outcome);
             }

@@ -103,8 +103,7 @@ impl OpenedBroker {
     /// Opens the core's log, and builds its shard. See [`crate::Broker::open`].
     pub(crate) async fn open(rt: Runtime, setup: BrokerSetup) -> Result<Self, corelog_log::Error> {
         let restored = setup.share.groups().to_vec();
-        let metadata = setup.share.group(GroupId::METADATA);
-        let metadata = metadata.map(|group| Box::new(group.clone()));
+        let metadata = setup.share.group(GroupId::METADATA).cloned().map(Box::new);
         let dir = setup.log.dir.clone();
         let disk_reserve_bytes = setup.log.disk_reserve_bytes;
 
@@ -192,35 +191,36 @@ impl OpenedBroker {
     /// Returns the latest Raft configuration in the metadata log, which only core 0 has. Returns
     /// `None` if the members have never changed, or the log is missing or corrupt.
     pub fn members_in_log(&self) -> Option<Configuration> {
-        let metadata = self
-            .metadata
-            .as_deref()
-            .filter(|metadata| metadata.corruption.is_empty())?;
+        let metadata = self.metadata.as_deref()?;
+        if !metadata.corruption.is_empty() {
+            return None;
+        }
+
         configuration_in_log(metadata, metadata.last().index)
     }
 
     /// Returns whether this node is the only voter of the controller quorum, according to its data
     /// directory. Call it on core 0.
     pub fn is_only_metadata_voter(&self) -> bool {
-        let is_bootstrapped_alone = self.core.view(|view| {
-            view.boot
-                .metadata_voters
-                .iter()
-                .all(|voter| voter.node == view.node)
-        });
-        self.metadata.as_deref().is_some_and(|metadata| {
-            self.is_only_voter(metadata)
-                .unwrap_or(is_bootstrapped_alone)
+        let Some(metadata) = &self.metadata else {
+            return false;
+        };
+        if let Some(is_only_voter) = self.is_only_voter(metadata) {
+            return is_only_voter;
+        }
+
+        // The log has no configuration, so the voters are still those of the bootstrap.
+        self.core.view(|view| {
+            let voters = &view.boot.metadata_voters;
+            voters.iter().all(|voter| voter.node == view.node)
         })
     }
 
     /// Returns whether this node is the only voter in a log's committed configuration. Returns
     /// `None` if the log has no configuration.
     fn is_only_voter(&self, restored: &RestoredGroup) -> Option<bool> {
-        Some(
-            configuration_in_log(restored, restored.hard_state.commit)?
-                .is_only_voter(self.core.node),
-        )
+        let configuration = configuration_in_log(restored, restored.hard_state.commit)?;
+        Some(configuration.is_only_voter(self.core.node))
     }
 
     /// Marks as forked each log of which this node is the only voter. The data directory is a
@@ -235,10 +235,12 @@ impl OpenedBroker {
         &self,
         is_only_metadata_voter: bool,
     ) -> Result<(), corelog_log::Error> {
-        for (_, topic, partition) in self.restored_logs_where(|_, restored| {
+        let only_voter_logs = self.restored_logs_where(|_, restored| {
             self.is_only_voter(restored)
                 .unwrap_or(is_only_metadata_voter)
-        }) {
+        });
+
+        for (_, topic, partition) in only_voter_logs {
             self.core.log.mark_forked(topic, partition).await?;
         }
         Ok(())
@@ -249,13 +251,9 @@ impl OpenedBroker {
     async fn load_forks_and_peers(&self) -> Result<(), corelog_log::Error> {
         let mut forked = BTreeSet::new();
         for (group, topic, partition) in self.restored_logs_where(BootState::has_lost_state) {
-            forked.extend(
-                self.core
-                    .log
-                    .is_forked(topic, partition)
-                    .await?
-                    .then_some(group),
-            );
+            if self.core.log.is_forked(topic, partition).await? {
+                forked.insert(group);
+            }
         }
 
         let has_other_members = self
@@ -276,8 +274,10 @@ impl OpenedBroker {
         matches: impl Fn(&BootState, &RestoredGroup) -> bool,
     ) -> Vec<(GroupId, TopicId, PartitionIndex)> {
         self.core.view(|view| {
-            let logs = view.boot.stashed_logs().chain(self.metadata.as_deref());
-            logs.filter(|restored| matches(view.boot, restored))
+            view.boot
+                .stashed_logs()
+                .chain(self.metadata.as_deref())
+                .filter(|restored| matches(view.boot, restored))
                 .map(|restored| (restored.group, restored.topic, restored.partition))
                 .collect()
         })
@@ -338,25 +338,30 @@ async fn load_metadata(
         // Starting as a new cluster would lose every topic of the old one.
         return Err(METADATA_LOST.into());
     }
-    Ok(match restored {
-        // Corrupt or forked metadata is rebuilt from the other nodes.
-        Some(restored) if has_peers && !restored.corruption.is_empty() => {
-            ReplayedMetadata::from_corrupt_log(restored)
+
+    // Corrupt or forked metadata is rebuilt from the other nodes.
+    if let Some(restored) = restored {
+        if has_peers && !restored.corruption.is_empty() {
+            return Ok(ReplayedMetadata::from_corrupt_log(restored));
         }
-        Some(restored) if core.view(|view| view.boot.forked.contains(&restored.group)) => {
-            ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
+        if core.view(|view| view.boot.forked.contains(&restored.group)) {
+            let corrupt = as_fully_corrupt(restored);
+            return Ok(ReplayedMetadata::from_corrupt_log(&corrupt));
         }
-        _ => match (replay_metadata(core, restored).await, restored) {
-            (Err(MetadataReplayError::Corrupt(reason)), Some(restored)) if has_peers => {
+    }
+
+    match replay_metadata(core, restored).await {
+        Ok(replayed) => Ok(replayed),
+        Err(MetadataReplayError::Fatal(reason)) => Err(reason),
+        Err(MetadataReplayError::Corrupt(reason)) => match restored {
+            Some(restored) if has_peers => {
                 tracing::error!("the metadata is rebuilt from the other nodes: {reason}");
-                ReplayedMetadata::from_corrupt_log(&as_fully_corrupt(restored))
+                let corrupt = as_fully_corrupt(restored);
+                Ok(ReplayedMetadata::from_corrupt_log(&corrupt))
             }
-            (Err(MetadataReplayError::Corrupt(reason) | MetadataReplayError::Fatal(reason)), _) => {
-                return Err(reason);
-            }
-            (Ok(replay), _) => replay,
+            _ => Err(reason),
         },
-    })
+    }
 }
 
 /// The reason why the metadata log could not be replayed at the start.
@@ -412,8 +417,9 @@ async fn replay_metadata(
     while next < end {
         let read = core
             .log
-            .read_entries(GroupId::METADATA, next, end, REPLAY_BYTES_MAX);
-        let entries = match read.map_err(|error| MetadataReplayError::Corrupt(error.to_string()))? {
+            .read_entries(GroupId::METADATA, next, end, REPLAY_BYTES_MAX)
+            .map_err(|error| MetadataReplayError::Corrupt(error.to_string()))?;
+        let entries = match read {
             EntryRead::Ready(entries) => entries,
             EntryRead::Disk(plan) => read_entries(plan, &core.log).await?,
         };

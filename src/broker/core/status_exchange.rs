@@ -45,20 +45,25 @@ pub(crate) async fn query_peers(core: &Core, lookup: Option<Bytes>) -> Vec<(Node
     if !peers::cluster_supports_call(core, call) {
         return Vec::new();
     }
-    let targets = core.other_nodes().into_iter();
-    let targets = targets.map(|node| (node, METADATA_CORE)).collect_tree();
-    let make_request = || match &lookup {
+
+    let targets = core
+        .other_nodes()
+        .into_iter()
+        .map(|node| (node, METADATA_CORE))
+        .collect_tree();
+    let replies = call_all(core, targets, wait_max, || match &lookup {
         Some(query) => PeerRequest::StatusLookup(query.clone()),
         None => PeerRequest::Status,
-    };
-    let replies = call_all(core, targets, wait_max, make_request).await;
-    let bodies = replies
-        .into_iter()
-        .filter_map(|((node, _), reply)| match reply {
-            Some(ShardReply::Remote(PeerResponse::Status(body))) => Some((node, body)),
-            _ => None,
-        });
-    bodies.collect()
+    })
+    .await;
+
+    let mut bodies = Vec::new();
+    for ((node, _), reply) in replies {
+        if let Some(ShardReply::Remote(PeerResponse::Status(body))) = reply {
+            bodies.push((node, body));
+        }
+    }
+    bodies
 }
 
 /// Responds to another node with the metrics that this node has published.

@@ -16,15 +16,19 @@ pub(super) fn deliver_notice(core: &Core, notice: WatchNotice) {
         return core.post(notice.id.core, MeshMessage::WatchNotice(notice));
     }
 
-    let wakeup = core.fetchers.with(|fetchers| {
+    let to_notify = core.fetchers.with(|fetchers| {
         let fetcher = fetchers.get(notice.id.fetcher)?;
         let should_wake = fetcher
             .cursors
             .with(|cursors| cursors.handle_notice(notice));
-        should_wake.then(|| fetcher.wakeup.clone())
+        if should_wake {
+            Some(fetcher.notice_arrived.clone())
+        } else {
+            None
+        }
     });
-    if let Some(wakeup) = wakeup {
-        wakeup.notify();
+    if let Some(notice_arrived) = to_notify {
+        notice_arrived.notify();
     }
 }
 

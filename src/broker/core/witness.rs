@@ -30,10 +30,11 @@ pub(super) async fn run(core: Rc<Core>) {
         core.rt.sleep(ROUND_INTERVAL).await;
 
         let unreachable_nodes: Vec<NodeId> = core.view(|view| {
-            let unreachable_nodes = view.status.unreachable_nodes();
-            let unreachable_nodes = unreachable_nodes
-                .filter(|(_, lost_at)| view.now().since(*lost_at) >= ROUND_INTERVAL);
-            unreachable_nodes.map(|(node, _)| node).collect()
+            view.status
+                .unreachable_nodes()
+                .filter(|(_, lost_at)| view.now().since(*lost_at) >= ROUND_INTERVAL)
+                .map(|(node, _)| node)
+                .collect()
         });
         let reports = if unreachable_nodes.is_empty() {
             Vec::new()
@@ -75,21 +76,17 @@ fn move_controller_if_needed(
         controller_move.choose_successor(view.now(), voters, reports)
     });
 
-    if let Some(successor) = successor {
-        let group = GroupId::METADATA;
-        let node = successor.node;
-        tracing::info!(
-            "requesting that node {node} become the controller: it reaches nodes that this one can't"
-        );
-        core.run(|_, effects| {
-            effects
-                .consensus_inputs
-                .push(ConsensusInput::TransferLeadership {
-                    group,
-                    to: successor.id,
-                })
-        });
-    }
+    let Some(successor) = successor else { return };
+
+    let node = successor.node;
+    tracing::info!(
+        "requesting that node {node} become the controller: it reaches nodes that this one can't"
+    );
+    let input = ConsensusInput::TransferLeadership {
+        group: GroupId::METADATA,
+        to: successor.id,
+    };
+    core.run(|_, effects| effects.consensus_inputs.push(input));
 }
 
 /// Returns whether the cluster's feature level supports witness requests.
@@ -106,20 +103,24 @@ pub(crate) async fn query_witnesses(
     if !is_supported(core) {
         return Vec::new();
     }
+
+    // Send all requests before the first response is awaited.
     let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
-    let witnesses = core.other_nodes().into_iter();
-    let witnesses = witnesses.filter(|node| core.can_reach(*node));
-    let requests = witnesses.filter_map(|node| {
+    let mut pending = Vec::new();
+    for node in core.other_nodes() {
+        if !core.can_reach(node) {
+            continue;
+        }
         let request = PeerRequest::Witness(unreachable_nodes.to_vec());
-        let pending = peers::send_supported_request(core, node, METADATA_CORE, request)?;
-        Some((node, pending))
-    });
+        if let Some(sent) = peers::send_supported_request(core, node, METADATA_CORE, request) {
+            pending.push((node, sent));
+        }
+    }
+
     let mut reports = Vec::new();
-    // Collecting sends all requests before the first response is awaited.
-    for (node, (_guard, receiver)) in requests.collect::<Vec<_>>() {
-        let reply = core
-            .wait_for_reply(receiver, deadline.since(core.rt.now()))
-            .await;
+    for (node, (_guard, receiver)) in pending {
+        let time_left = deadline.since(core.rt.now());
+        let reply = core.wait_for_reply(receiver, time_left).await;
         if let Ok(ShardReply::Remote(PeerResponse::Witness(report))) = reply {
             reports.push((node, report));
         }

@@ -57,6 +57,7 @@ impl<'a> ReadAllowance<'a> {
     /// hold no records while it waits.
     pub(crate) async fn reserve(&mut self, bytes: u64) {
         if let Some(pool) = self.pool {
+            // Release the old reservation first, or the wait could depend on it.
             self.credit = None;
             self.credit = Some(pool.take(bytes.min(pool.total())).await);
         }

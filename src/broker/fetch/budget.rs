@@ -49,8 +49,7 @@ pub(super) fn grant_round(demands: &mut [Demand], budget_bytes: u64, round: u32)
 
     // As in Kafka, the first partition with records delivers a batch whatever its size. Otherwise
     // a large batch would never be sent while other partitions are busy.
-    let first = demands.iter().position(Demand::has_records);
-    let first = first.unwrap_or(0);
+    let first = demands.iter().position(Demand::has_records).unwrap_or(0);
 
     for (index, demand) in demands.iter_mut().enumerate() {
         let available_bytes = free_bytes + demand.held_bytes();
@@ -60,11 +59,17 @@ pub(super) fn grant_round(demands: &mut [Demand], budget_bytes: u64, round: u32)
         if let Some(previous) = demand.previous {
             let lacks_first_batch =
                 min_one_batch && previous.bytes == 0 && !previous.grant.min_one_batch;
+
             // Another read repeats the bytes of the previous one, so it must gain enough.
-            let is_worthwhile = wanted_bytes > previous.grant.bytes.max(previous.bytes)
-                && (wanted_bytes <= available_bytes
-                    || available_bytes >= (budget_bytes / 2).max(2 * previous.grant.bytes + 1));
-            if !previous.has_more || !(lacks_first_batch || may_continue && is_worthwhile) {
+            let wants_more = wanted_bytes > previous.grant.bytes.max(previous.bytes);
+            let doubled_bytes = previous.grant.bytes.saturating_mul(2);
+            let is_large_gain =
+                available_bytes > doubled_bytes && available_bytes >= budget_bytes / 2;
+            let has_space = wanted_bytes <= available_bytes || is_large_gain;
+            let is_worthwhile = may_continue && wants_more && has_space;
+
+            let reads_again = previous.has_more && (lacks_first_batch || is_worthwhile);
+            if !reads_again {
                 continue;
             }
         }
@@ -83,11 +88,7 @@ pub(super) fn grant_round(demands: &mut [Demand], budget_bytes: u64, round: u32)
 /// Divides `surplus_bytes` evenly among the grants that are below their partitions' limits, because
 /// more records may have arrived than are known.
 fn share_surplus(demands: &mut [Demand], surplus_bytes: u64) {
-    let can_grow = |demand: &&Demand| {
-        let grant = demand.grant;
-        grant.is_some_and(|grant| grant.bytes < demand.bytes_max)
-    };
-    let count = demands.iter().filter(can_grow).count() as u64;
+    let count = demands.iter().filter(|demand| demand.can_grow()).count() as u64;
     let Some(share_bytes) = surplus_bytes.checked_div(count) else {
         return;
     };
@@ -103,6 +104,11 @@ impl Demand {
     /// Returns the size of the batches that the response has from this partition so far.
     fn held_bytes(&self) -> u64 {
         self.previous.map_or(0, |previous| previous.bytes)
+    }
+
+    /// Whether the partition is read in this round, with a grant below the client's limit.
+    fn can_grow(&self) -> bool {
+        self.grant.is_some_and(|grant| grant.bytes < self.bytes_max)
     }
 
     /// Whether the partition has records to deliver, or is expected to.

@@ -64,6 +64,13 @@ pub(super) struct ByteCount {
     pub(super) unreported_bytes_max: u64,
 }
 
+impl ByteCount {
+    /// Returns the most bytes that the partition may have.
+    pub(super) fn bytes_max(&self) -> u64 {
+        self.reported_bytes + self.unreported_bytes_max
+    }
+}
+
 impl Cursor {
     pub(super) fn new(group: GroupId, part: FetchPart) -> Self {
         Self {
@@ -138,8 +145,9 @@ impl Cursor {
 
     /// Applies a notice. Returns whether it belongs to the watch that follows the last read.
     pub(super) fn handle_notice(&mut self, notice: WatchNotice) -> bool {
-        let is_armed = matches!(self.watch.state, WatchState::Quiet | WatchState::Counting);
-        if !is_armed || notice.generation != self.watch.generation {
+        let follows_last_read =
+            matches!(self.watch.state, WatchState::Quiet | WatchState::Counting);
+        if !follows_last_read || notice.generation != self.watch.generation {
             return false;
         }
 
@@ -200,16 +208,15 @@ impl Cursor {
     /// Stores the reply to a read.
     pub(super) fn finish_read(&mut self, outcome: Result<FetchedPartition>) {
         let from = self.part.offset;
-        let mut last_read = LastRead {
-            offsets: from..from,
-            bytes: 0,
-            outcome,
+        let (end, bytes) = match &outcome {
+            Ok(fetched) => (fetched.next_offset().unwrap_or(from), fetched.bytes()),
+            Err(_) => (from, 0),
         };
-        if let Ok(fetched) = &last_read.outcome {
-            last_read.offsets.end = fetched.next_offset().unwrap_or(from);
-            last_read.bytes = fetched.bytes();
-        }
-        self.last_read = Some(last_read);
+        self.last_read = Some(LastRead {
+            offsets: from..end,
+            bytes,
+            outcome,
+        });
 
         // A watch reports only what follows the end of the partition.
         if self.ends_wait() {
@@ -256,8 +263,11 @@ impl Cursor {
 
         let count_min = usize::from(limit.min_one_batch);
         let mut bytes = bytes_before;
-        while bytes > limit.bytes && fetched.batches.len() > count_min {
-            bytes -= fetched.batches.pop().map_or(0, |batch| batch.len() as u64);
+        while bytes > limit.bytes
+            && fetched.batches.len() > count_min
+            && let Some(batch) = fetched.batches.pop()
+        {
+            bytes -= batch.len() as u64;
         }
 
         if bytes < bytes_before {

@@ -78,20 +78,32 @@ impl CursorSet {
         self.has_refused_part = false;
 
         for part in parts {
-            let index = part.map(|(group, part)| self.assign_part(group, part, rank_before));
-            assigned_count += usize::from(index.is_ok());
-            self.has_refused_part |= index.is_err();
-            self.assigned.push(index);
+            match part {
+                Ok((group, part)) => {
+                    let index = self.assign_part(group, part, rank_before);
+                    self.assigned.push(Ok(index));
+                    assigned_count += 1;
+                }
+                Err(error) => {
+                    self.assigned.push(Err(error));
+                    self.has_refused_part = true;
+                }
+            }
         }
         if assigned_count == self.cursor_count {
             return Vec::new();
         }
 
+        // Each assigned cursor has a new rank, so those with an old one are no longer requested.
         let mut watches = Vec::new();
         for index in 0..self.entries.len() {
-            let entry = self.entries[index].as_ref();
-            if entry.is_some_and(|entry| entry.rank <= rank_before) {
-                watches.extend(self.remove_at(index));
+            let is_unused =
+                matches!(&self.entries[index], Some(entry) if entry.rank <= rank_before);
+            if !is_unused {
+                continue;
+            }
+            if let Some(watch) = self.remove_at(index) {
+                watches.push(watch);
             }
         }
         watches
@@ -112,12 +124,15 @@ impl CursorSet {
 
     /// Returns all watches that may be armed.
     pub(crate) fn watches(&self) -> Vec<(GroupId, usize)> {
-        let entries = self.entries.iter().enumerate();
-        let watches = entries.filter_map(|(index, entry)| {
-            let cursor = &entry.as_ref()?.cursor;
-            cursor.may_have_watch().then_some((cursor.group, index))
-        });
-        watches.collect()
+        let mut watches = Vec::new();
+        for (index, entry) in self.entries.iter().enumerate() {
+            if let Some(Entry { cursor, .. }) = entry
+                && cursor.may_have_watch()
+            {
+                watches.push((cursor.group, index));
+            }
+        }
+        watches
     }
 
     /// Whether a fetch of `part` from the leader would skip the partition.
@@ -128,9 +143,12 @@ impl CursorSet {
         let cursor = &self.entry(*index).cursor;
         let known = cursor.part();
 
-        self.read_mode == Some((FetchSource::Leader, isolation))
-            && (known.key, known.offset, known.leader_epoch)
-                == (part.key, part.offset, part.leader_epoch)
+        let has_same_mode = self.read_mode == Some((FetchSource::Leader, isolation));
+        let has_same_position = known.key == part.key
+            && known.offset == part.offset
+            && known.leader_epoch == part.leader_epoch;
+        has_same_mode
+            && has_same_position
             && cursor.is_at_unchanged_end()
             && !cursor.is_provisional()
     }
@@ -152,7 +170,8 @@ impl CursorSet {
 
     /// Prepares a fetch: discards what doesn't hold for it, and finds the active cursors.
     pub(crate) fn begin_fetch(&mut self, source: FetchSource, isolation: Isolation) {
-        if self.read_mode.replace((source, isolation)) != Some((source, isolation)) {
+        if self.read_mode != Some((source, isolation)) {
+            self.read_mode = Some((source, isolation));
             self.activate_all(Cursor::forget_last_read);
         }
 
@@ -169,6 +188,14 @@ impl CursorSet {
             entry.is_active = !entry.cursor.is_at_unchanged_end();
             entry.is_active
         });
+
+        debug_assert!(
+            self.entries
+                .iter()
+                .flatten()
+                .all(|entry| entry.is_active || entry.cursor.is_at_unchanged_end()),
+            "a fetch skips a partition only while its watch has reported nothing"
+        );
     }
 
     /// Makes the next read include every partition. Call it before [`CursorSet::begin_fetch`].
@@ -182,17 +209,14 @@ impl CursorSet {
         let Some(Some(entry)) = self.entries.get_mut(index) else {
             return false;
         };
-        let possible_bytes = |cursor: &Cursor| {
-            let count = cursor.byte_count()?;
-            Some(count.reported_bytes + count.unreported_bytes_max)
-        };
 
-        let bytes_before = possible_bytes(&entry.cursor);
+        let count_before = entry.cursor.byte_count();
         if !entry.cursor.handle_notice(notice) {
             return false;
         }
-        let added_bytes = match (bytes_before, possible_bytes(&entry.cursor)) {
-            (Some(before), Some(after)) => after - before,
+        let added_bytes = match (count_before, entry.cursor.byte_count()) {
+            (Some(before), Some(after)) => after.bytes_max() - before.bytes_max(),
+            // Only a read can find the bytes, so use up all headroom.
             _ => u64::MAX,
         };
 
@@ -232,17 +256,22 @@ impl CursorSet {
 
     /// Returns the cursors that a response must read, in the order in which they are served.
     pub(crate) fn due_cursors(&self) -> SmallList<usize> {
-        let is_due = |index: &usize| !self.entry(*index).cursor.is_at_unchanged_end();
-        let mut due: SmallList<usize> = self.active.iter().copied().filter(is_due).collect();
+        let mut due: SmallList<usize> = self
+            .active
+            .iter()
+            .copied()
+            .filter(|index| !self.entry(*index).cursor.is_at_unchanged_end())
+            .collect();
         due.sort_unstable_by_key(|index| self.entry(*index).rank);
         due
     }
 
     /// Estimates the size of the batches that the cursors at `due` could add to a response.
     pub(crate) fn expected_bytes(&self, due: &[usize]) -> u64 {
-        let demands = due.iter().map(|index| self.entry(*index).cursor.demand());
-        let sizes = demands.map(|demand| demand.expected_bytes.min(demand.bytes_max));
-        sizes.fold(0, u64::saturating_add)
+        due.iter()
+            .map(|index| self.entry(*index).cursor.demand())
+            .map(|demand| demand.expected_bytes.min(demand.bytes_max))
+            .fold(0, u64::saturating_add)
     }
 
     /// Plans a round of reads for a response of `budget_bytes`. Returns none once the response is
@@ -254,8 +283,10 @@ impl CursorSet {
         round: u32,
         watch_bytes: Option<u64>,
     ) -> SmallList<PlannedRead> {
-        let demands = due.iter().map(|index| self.entry(*index).cursor.demand());
-        let mut demands: SmallList<Demand> = demands.collect();
+        let mut demands: SmallList<Demand> = due
+            .iter()
+            .map(|index| self.entry(*index).cursor.demand())
+            .collect();
         grant_round(&mut demands, budget_bytes, round);
 
         let mut reads = SmallList::new();
@@ -295,6 +326,13 @@ impl CursorSet {
             .any(|index| self.entry(*index).cursor.ends_wait())
     }
 
+    /// Whether any cursor holds batches for a response.
+    pub(crate) fn holds_batches(&self) -> bool {
+        self.active
+            .iter()
+            .any(|index| self.entry(*index).cursor.held_bytes() > 0)
+    }
+
     /// Drops the batches that were read, so that a waiting fetch holds no records.
     pub(crate) fn release_batches(&mut self) {
         for index in &self.active {
@@ -305,12 +343,16 @@ impl CursorSet {
 
     /// Returns the outcome of each part of the last [`CursorSet::assign`].
     pub(crate) fn take_all(&mut self) -> Outcomes<FetchedPartition> {
-        let outcomes = self.assigned.iter().map(|index| {
-            let entry = self.entries[index.clone()?].as_mut();
-            let entry = entry.ok_or(Error::UnknownPartition)?;
-            entry.cursor.take_outcome()
-        });
-        outcomes.collect()
+        self.assigned
+            .iter()
+            .map(|assigned| {
+                let index = assigned.clone()?;
+                match &mut self.entries[index] {
+                    Some(entry) => entry.cursor.take_outcome(),
+                    None => Err(Error::UnknownPartition),
+                }
+            })
+            .collect()
     }
 
     /// Returns the outcomes of the active cursors. Those with records move to the end of the order,
@@ -349,10 +391,13 @@ impl CursorSet {
 
     /// Adds an active cursor at the end of the order, and returns its index.
     fn insert(&mut self, group: GroupId, part: FetchPart) -> usize {
-        let index = self.free.pop().unwrap_or_else(|| {
-            self.entries.push(None);
-            self.entries.len() - 1
-        });
+        let index = match self.free.pop() {
+            Some(index) => index,
+            None => {
+                self.entries.push(None);
+                self.entries.len() - 1
+            }
+        };
 
         self.last_number += 1;
         self.entries[index] = Some(Entry {
@@ -377,7 +422,12 @@ impl CursorSet {
         if self.by_group.get(&cursor.group) == Some(&index) {
             self.by_group.remove(&cursor.group);
         }
-        cursor.may_have_watch().then_some((cursor.group, index))
+
+        if cursor.may_have_watch() {
+            Some((cursor.group, index))
+        } else {
+            None
+        }
     }
 
     fn set_part(&mut self, index: usize, part: FetchPart) {

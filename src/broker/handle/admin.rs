@@ -86,7 +86,11 @@ impl Broker {
     ///
     /// Use it before an irreversible decision, such as storing a default.
     pub async fn confirm_metadata(&self) -> bool {
-        self.catch_up_metadata().await && wait_for_permit(&self.0).await.is_ok()
+        if !self.catch_up_metadata().await {
+            return false;
+        }
+
+        wait_for_permit(&self.0).await.is_ok()
     }
 
     /// Confirms that no topic name in this core's image belonged to a newer topic at the time of

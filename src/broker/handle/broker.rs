@@ -100,9 +100,9 @@ impl Broker {
 
     /// Returns the last known leader and leader epoch of a partition.
     pub fn leadership(&self, key: PartitionKey) -> Leadership {
-        self.0.view(|view| {
-            let group = view.group_of(key).ok();
-            group.map_or(Leadership::UNKNOWN, |group| view.leadership(group))
+        self.0.view(|view| match view.group_of(key) {
+            Ok(group) => view.leadership(group),
+            Err(_) => Leadership::UNKNOWN,
         })
     }
 
@@ -118,8 +118,9 @@ impl Broker {
     /// A leader that has lost its majority notices after a second or two, and then announces that
     /// to all nodes.
     pub async fn keeps_leader_until(&self, key: PartitionKey, deadline: Monotonic) -> bool {
-        let is_reachable = |leader: NodeId| self.can_reach(leader);
-        while self.leadership(key).leader.is_some_and(is_reachable) {
+        while let Some(leader) = self.leadership(key).leader
+            && self.can_reach(leader)
+        {
             if self.runtime().now() >= deadline {
                 return true;
             }
@@ -172,21 +173,10 @@ impl Broker {
     /// Waits until this core is ready to serve: the metadata is applied, and each partition with a
     /// single replica has elected it and has a high watermark.
     pub async fn ready(&self) {
-        loop {
-            let notify = self.0.view(|view| {
-                if view.boot.is_ready() {
-                    None
-                } else {
-                    Some(view.boot.became_ready.clone())
-                }
-            });
-            match notify {
-                None => return,
-                // A notification wakes only one of several waiting tasks, so poll as well.
-                Some(notify) => {
-                    let _ = timeout(&self.0.rt, READY_POLL_INTERVAL, notify.notified()).await;
-                }
-            }
+        while !self.0.view(|view| view.boot.is_ready()) {
+            // A notification wakes only one of several waiting tasks, so poll as well.
+            let became_ready = self.0.view(|view| view.boot.became_ready.clone());
+            let _ = timeout(&self.0.rt, READY_POLL_INTERVAL, became_ready.notified()).await;
         }
     }
 
@@ -207,14 +197,16 @@ impl Broker {
     /// requests need them.
     pub async fn drain(&self) {
         self.0.tier.shut_down();
-        // Stop waiting on an exhausted disk. Work that waits for space only ends when the log
-        // closes.
+
         let mut closed = pin!(self.0.gate.close());
-        while timeout(&self.0.rt, FULL_DISK_WAIT_MAX, &mut closed)
-            .await
-            .is_err()
-            && self.0.log.disk_fill() != DiskFill::Exhausted
-        {}
+        loop {
+            let outcome = timeout(&self.0.rt, FULL_DISK_WAIT_MAX, &mut closed).await;
+            // Stop waiting on an exhausted disk. Work that waits for space only ends when the log
+            // closes.
+            if outcome.is_ok() || self.0.log.disk_fill() == DiskFill::Exhausted {
+                return;
+            }
+        }
     }
 
     /// Waits until all entries that this core's log has accepted are flushed. Returns `false` if
@@ -269,8 +261,10 @@ impl Broker {
     /// Returns the number of consumers' watches on the partitions of this core.
     pub fn watch_count(&self) -> usize {
         self.0.view(|view| {
-            let replicas = view.replicas.values();
-            replicas.map(|replica| replica.watch_count()).sum()
+            view.replicas
+                .values()
+                .map(|replica| replica.watch_count())
+                .sum()
         })
     }
 }

@@ -33,7 +33,10 @@ pub(super) async fn report_settings(core: &Rc<Core>, incarnation: u64) {
     core.rt.spawn(async move {
         loop {
             task_core.rt.sleep(RETRY_INTERVAL).await;
-            if task_core.is_shutting_down() || try_report(&task_core, &report).await {
+            if task_core.is_shutting_down() {
+                return;
+            }
+            if try_report(&task_core, &report).await {
                 return;
             }
         }
@@ -44,14 +47,14 @@ pub(super) async fn report_settings(core: &Rc<Core>, incarnation: u64) {
 /// cluster has its settings and the report changes nothing more. Then it also warns of each setting
 /// that the cluster overrides.
 async fn try_report(core: &Rc<Core>, report: &ConfigFileReport) -> bool {
-    let image = || core.shard.with(|shard| shard.image().clone());
-    if !plan_config_file_report(&image(), report).is_empty() {
+    let current_image = || core.shard.with(|shard| shard.image().clone());
+    if !plan_config_file_report(&current_image(), report).is_empty() {
         let request = AdminRequest::ReportConfigFile(report.clone());
         // Ignore the reply, because the image shows whether the report is recorded.
         drop(controller::send_admin_request(core, request, REPORT_WAIT_MAX).await);
     }
 
-    let image = image();
+    let image = current_image();
     let is_recorded =
         image.is_local_file_recorded() && plan_config_file_report(&image, report).is_empty();
     if !is_recorded || image.cluster_settings().is_none() {

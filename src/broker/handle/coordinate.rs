@@ -124,17 +124,8 @@ impl Broker {
         credits: Vec<Credit>,
     ) -> Result<CoordinatorReply> {
         let core = &self.0;
-        // A node that refuses writes still lets groups form, so that consumers can copy its
-        // records.
-        let is_write = match &request {
-            CoordinatorRequest::Group(group_request) => matches!(
-                group_request,
-                groups::GroupRequest::Commit(_) | groups::GroupRequest::TransactionalCommit(_)
-            ),
-            CoordinatorRequest::Transaction(_) => !request.is_read_only(),
-            CoordinatorRequest::Share(_) => false,
-        };
-        if is_write && super::produce::write_refusal(core).is_some() {
+
+        if is_write(&request) && super::produce::write_refusal(core).is_some() {
             return Err(Error::Unavailable);
         }
 
@@ -158,17 +149,15 @@ impl Broker {
 
         // A reply may take minutes, as in a rebalance. It gets its own slot, so that the
         // coordinator can confirm the request at once and free the mesh credit.
-        let (reply_to, receiver) = core.open_slot();
-        let guard = core.guard_slot(reply_to.slot);
-        let visit = ShardCoordinatorRequest {
+        let (result_to, receiver) = core.open_slot();
+        let guard = core.guard_slot(result_to.slot);
+        let request = ShardRequest::Coordinate(ShardCoordinatorRequest {
             group,
-            result_to: reply_to,
+            result_to,
             request,
             verified,
-        };
-        let accepted = core
-            .send_request(owner, ShardRequest::Coordinate(visit))
-            .await;
+        });
+        let accepted = core.send_request(owner, request).await;
         match accepted.await {
             Some(ShardReply::CoordinatorAccepted) => {}
             Some(_) => unreachable!("a coordinator accepts a request before it replies"),
@@ -190,16 +179,18 @@ impl Broker {
     /// not exist yet.
     pub fn coordinator_partitions(&self, kind: CoordinatorKind) -> Vec<PartitionKey> {
         self.image(|image| {
-            let topic = image.topic_named(kind.topic());
-            topic.map_or_else(Vec::new, |topic| {
-                let partitions = topic.partitions().iter();
-                partitions
-                    .map(|partition| PartitionKey {
-                        topic: topic.id,
-                        partition: partition.index,
-                    })
-                    .collect()
-            })
+            let Some(topic) = image.topic_named(kind.topic()) else {
+                return Vec::new();
+            };
+
+            topic
+                .partitions()
+                .iter()
+                .map(|partition| PartitionKey {
+                    topic: topic.id,
+                    partition: partition.index,
+                })
+                .collect()
         })
     }
 
@@ -267,6 +258,19 @@ impl Broker {
             }
             Err(_) => Err(Error::Unavailable),
         }
+    }
+}
+
+/// Returns whether a node that refuses writes must refuse `request`. Such a node still lets groups
+/// form, so that consumers can copy its records.
+fn is_write(request: &CoordinatorRequest) -> bool {
+    match request {
+        CoordinatorRequest::Group(group_request) => matches!(
+            group_request,
+            groups::GroupRequest::Commit(_) | groups::GroupRequest::TransactionalCommit(_)
+        ),
+        CoordinatorRequest::Transaction(_) => !request.is_read_only(),
+        CoordinatorRequest::Share(_) => false,
     }
 }
 

@@ -56,9 +56,11 @@ impl Broker {
     /// Returns the nodes that have become unreachable within the last `window`.
     pub fn recently_lost_nodes(&self, window: Duration) -> Vec<NodeId> {
         self.0.view(|view| {
-            let lost = view.status.unreachable_nodes();
-            let recent = lost.filter(|(_, lost_at)| view.now().since(*lost_at) < window);
-            recent.map(|(node, _)| node).collect()
+            view.status
+                .unreachable_nodes()
+                .filter(|(_, lost_at)| view.now().since(*lost_at) < window)
+                .map(|(node, _)| node)
+                .collect()
         })
     }
 
@@ -74,6 +76,7 @@ impl Broker {
         let all_accounted_for = async {
             let mut silent_nodes = core.other_nodes();
             silent_nodes.retain(|node| core.can_reach(*node));
+            // A witness request about no nodes serves as the ping.
             let reports = witness::query_witnesses(core, &[]).await;
             silent_nodes.retain(|node| reports.iter().all(|(responder, _)| responder != node));
 

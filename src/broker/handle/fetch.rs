@@ -3,6 +3,19 @@
 //! A read that reaches the end of a partition leaves a *watch* on the partition's core. The watch
 //! outlives the fetch, and sends a notice when the partition changes. So a later fetch reads only
 //! the partitions with a notice, and the other cores have no work.
+//!
+//! A fetch passes through these layers:
+//!
+//! | layer | adds |
+//! |---|---|
+//! | a handler in `front` | its protocol: the request, the session or subscription, the response |
+//! | `front/operation/read.rs` | ACLs, limits, and another fetch after an election or a download |
+//! | [`Fetcher`] | the requests to the cores, and the wait for `bytes_min` |
+//! | `fetch/` | the decisions: which partitions to read, how much of each, and whether to wait |
+//! | `replica/` | the read of one partition, and its watches |
+//!
+//! The words differ by who acts. A read *arms* a watch, a watch sends *notices*, and only a fetch
+//! *waits*.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -31,7 +44,7 @@ impl Broker {
     pub fn fetcher(&self) -> Fetcher {
         let state = FetcherState {
             cursors: Shared::new(CursorSet::default()),
-            wakeup: Notify::new(),
+            notice_arrived: Notify::new(),
         };
         Fetcher {
             id: self.0.fetchers.with(|all| all.insert(state.clone())),
@@ -84,7 +97,8 @@ impl Fetcher {
     pub fn assign(&mut self, parts: impl Iterator<Item = Result<FetchPart>>) {
         let routed = parts.map(|part| {
             let part = part?;
-            Ok((route(&self.core, part.key)?.0, part))
+            let (group, _) = route(&self.core, part.key)?;
+            Ok((group, part))
         });
         let unused = self.with_cursors(|cursors| cursors.assign(routed));
         self.change_watches(unused, WatchChange::Cancel);
@@ -105,13 +119,18 @@ impl Fetcher {
     /// # Errors
     /// If a partition does not exist, or the node is stopping. Nothing is removed then.
     pub fn remove(&mut self, keys: impl Iterator<Item = PartitionKey>) -> Result<()> {
-        let groups = keys.map(|key| Ok(route(&self.core, key)?.0));
-        let groups: Vec<GroupId> = groups.collect::<Result<_>>()?;
+        let mut groups = Vec::new();
+        for key in keys {
+            let (group, _) = route(&self.core, key)?;
+            groups.push(group);
+        }
 
-        let unused = self.with_cursors(|cursors| {
-            let watches = groups.iter().filter_map(|group| cursors.remove(*group));
-            watches.collect()
-        });
+        let mut unused = Vec::new();
+        for group in groups {
+            if let Some(watch) = self.with_cursors(|cursors| cursors.remove(group)) {
+                unused.push(watch);
+            }
+        }
         self.change_watches(unused, WatchChange::Cancel);
         Ok(())
     }
@@ -142,7 +161,7 @@ impl Fetcher {
         });
 
         if is_immediate || !can_wait {
-            let watch_bytes = (!is_immediate).then_some(bytes_min);
+            let watch_bytes = if is_immediate { None } else { Some(bytes_min) };
             return self.read(options, memory, watch_bytes).await.credit;
         }
 
@@ -153,9 +172,11 @@ impl Fetcher {
         let mut wait_end = pin!(or(expired, interrupted));
 
         loop {
-            let may_go_on = self.wait(bytes_min, wait_end.as_mut()).await;
+            let has_time_left = self.wait(bytes_min, wait_end.as_mut()).await;
             let read = self.read(options, memory, Some(bytes_min)).await;
-            if !may_go_on || read.ends_wait || read.bytes >= bytes_min || rt.now() >= deadline {
+
+            let is_complete = read.ends_wait || read.bytes >= bytes_min;
+            if is_complete || !has_time_left || rt.now() >= deadline {
                 return read.credit;
             }
 
@@ -196,6 +217,11 @@ impl Fetcher {
     /// Waits until a read may find `bytes_min` bytes or another reason to respond. Returns `false`
     /// if `wait_end` completes first.
     async fn wait(&self, bytes_min: u64, mut wait_end: Pin<&mut impl Future<Output = ()>>) -> bool {
+        debug_assert!(
+            !self.with_cursors(|cursors| cursors.holds_batches()),
+            "a waiting fetch holds no records"
+        );
+
         loop {
             match self.with_cursors(|cursors| cursors.decide_wait(bytes_min)) {
                 WaitDecision::Read => return true,
@@ -207,7 +233,7 @@ impl Fetcher {
             }
 
             let notified = async {
-                self.state.wakeup.notified().await;
+                self.state.notice_arrived.notified().await;
                 true
             };
             let ended = async {
@@ -242,6 +268,7 @@ impl Fetcher {
                 }
 
                 self.read_from_cores(options, reads).await;
+                // Another round gains nothing if every partition was read to its end.
                 if !self.with_cursors(|cursors| cursors.ends_wait(&due)) {
                     break;
                 }
@@ -288,7 +315,11 @@ impl Fetcher {
                 None => vec![Err(Error::Stopping); reads.len()],
             };
 
-            assert_eq!(outcomes.len(), reads.len());
+            assert_eq!(
+                outcomes.len(),
+                reads.len(),
+                "a reply has one outcome per read"
+            );
             self.with_cursors(|cursors| {
                 for (read, outcome) in reads.iter().zip(outcomes) {
                     cursors.finish_read(read.cursor, outcome);
@@ -316,9 +347,12 @@ impl Fetcher {
         if watches.is_empty() {
             return;
         }
-        let watches = watches.into_iter();
-        let watches = watches.map(|(group, cursor)| (group, self.watch_id(cursor)));
-        change_watches(&self.core, watches.collect(), change);
+
+        let watches = watches
+            .into_iter()
+            .map(|(group, cursor)| (group, self.watch_id(cursor)))
+            .collect();
+        change_watches(&self.core, watches, change);
     }
 
     fn watch_id(&self, cursor: usize) -> WatchId {
@@ -329,8 +363,8 @@ impl Fetcher {
         }
     }
 
-    fn with_cursors<O>(&self, visit: impl FnOnce(&mut CursorSet) -> O) -> O {
-        self.state.cursors.with(visit)
+    fn with_cursors<O>(&self, step: impl FnOnce(&mut CursorSet) -> O) -> O {
+        self.state.cursors.with(step)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, Offset, OffsetNumbering, RaftMember};
+use corelog_base::{GroupId, NodeId, Offset, OffsetNumbering, RaftMember};
 use corelog_cluster::{CallerIdentity, LEVEL_OF_OFFSET_JUMPS, SurvivingReplica, core_of};
 
 use crate::api::admin::{AdminReply, AdminRequest};
@@ -34,36 +34,14 @@ impl Broker {
         let mut survey = LeaderlessPartition::default();
         let mut candidates = Vec::new();
         for node in nodes {
-            let response = if node == self.node() {
-                let owner = core_of(group, self.core_count());
-                let call = self.0.call(
-                    owner,
-                    ShardRequest::RemainingReplica(group),
-                    RESPONSE_WAIT_MAX,
-                );
-                match call.await {
-                    Ok(ShardReply::RemainingReplica(response)) => response,
-                    _ => Err(Error::TimedOut),
+            match self.query_remaining(node, group).await {
+                Ok(Some(remaining)) => {
+                    let inspection = ReplicaInspection::State;
+                    match self.inspect_remaining(group, &remaining, inspection).await {
+                        Some(state) => candidates.push((remaining, state)),
+                        None => survey.silent_nodes.push(node),
+                    }
                 }
-            } else if self.can_reach(node) {
-                let owner = peers::remote_owner(&self.0, node, group);
-                let request = PeerRequest::RemainingReplica(group);
-                match peers::call_node(&self.0, node, owner, request, RESPONSE_WAIT_MAX).await {
-                    Ok(PeerResponse::RemainingReplica(response)) => response,
-                    _ => Err(Error::TimedOut),
-                }
-            } else {
-                // The replica of an unreachable node counts as lost.
-                Ok(None)
-            };
-            match response {
-                Ok(Some(remaining)) => match self
-                    .inspect_remaining(group, &remaining, ReplicaInspection::State)
-                    .await
-                {
-                    Some(state) => candidates.push((remaining, state)),
-                    None => survey.silent_nodes.push(node),
-                },
                 Ok(None) => survey.lost_nodes.push(node),
                 Err(_) => survey.silent_nodes.push(node),
             }
@@ -71,6 +49,35 @@ impl Broker {
 
         survey.rank_replicas(candidates);
         Ok(survey)
+    }
+
+    /// Requests the description of the replica of `group` on `node`, which may be this node.
+    /// Returns `None` if the replica is lost.
+    async fn query_remaining(
+        &self,
+        node: NodeId,
+        group: GroupId,
+    ) -> Result<Option<RemainingReplica>> {
+        if node == self.node() {
+            let owner = core_of(group, self.core_count());
+            let request = ShardRequest::RemainingReplica(group);
+            return match self.0.call(owner, request, RESPONSE_WAIT_MAX).await {
+                Ok(ShardReply::RemainingReplica(response)) => response,
+                _ => Err(Error::TimedOut),
+            };
+        }
+
+        // The replica of an unreachable node counts as lost.
+        if !self.can_reach(node) {
+            return Ok(None);
+        }
+
+        let owner = peers::remote_owner(&self.0, node, group);
+        let request = PeerRequest::RemainingReplica(group);
+        match peers::call_node(&self.0, node, owner, request, RESPONSE_WAIT_MAX).await {
+            Ok(PeerResponse::RemainingReplica(response)) => response,
+            _ => Err(Error::TimedOut),
+        }
     }
 
     /// Inspects a remaining replica on its node. If that node's version has no inspections, derives
@@ -134,16 +141,25 @@ impl Broker {
         caller: Option<CallerIdentity>,
         wait_max: Duration,
     ) -> Result<()> {
-        let empty = RaftMember {
-            node: self.node(),
-            id: SurvivingReplica::EMPTY_REPLICA_ID,
+        let replica = match remaining {
+            Some(remaining) => remaining.replica,
+            None => RaftMember {
+                node: self.node(),
+                id: SurvivingReplica::EMPTY_REPLICA_ID,
+            },
         };
         let has_floors = self.image(|image| image.feature_level() >= LEVEL_OF_OFFSET_JUMPS);
+        let log_end = if has_floors {
+            Some((end_of(remaining), numbering))
+        } else {
+            None
+        };
+
         let request = AdminRequest::ForceReconfigure(SurvivingReplica {
-            log_end: has_floors.then_some((end_of(remaining), numbering)),
+            log_end,
             topic: key.topic,
             partition: key.partition,
-            replica: remaining.map_or(empty, |remaining| remaining.replica),
+            replica,
         });
 
         match self.admin(request.on_behalf_of(caller), wait_max).await? {

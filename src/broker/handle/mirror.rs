@@ -46,12 +46,12 @@ impl Broker {
         let refusal = write_refusal(&self.0);
 
         let mut by_core: BTreeMap<CoreId, (PartIndexes, Vec<_>)> = BTreeMap::new();
-        let mut sent = Vec::new();
+        let mut submitted_parts = Vec::new();
         let mut next_index = 0_usize;
         for part in parts {
             let part_indexes = next_index..next_index + part.outcome_count();
             next_index = part_indexes.end;
-            sent.push(SubmittedMirrorPart {
+            submitted_parts.push(SubmittedMirrorPart {
                 key: part.key,
                 outcome_count: part_indexes.len(),
                 end: part.batches.last().map(|(last, _)| last.next_offset()),
@@ -68,28 +68,27 @@ impl Broker {
                     indexes.extend(part_indexes);
                     items.push((group, part));
                 }
-                Err(error) => batches
-                    .refused
-                    .extend(part_indexes.map(|index| (index, error.clone()))),
+                Err(error) => {
+                    for index in part_indexes {
+                        batches.refused.push((index, error.clone()));
+                    }
+                }
             }
         }
 
         for (owner, (indexes, items)) in by_core {
-            let request = ShardMirrorRequest {
+            let request = ShardRequest::Mirror(ShardMirrorRequest {
                 holder: holder.clone(),
                 wait: now..now + timeout,
                 items,
-            };
-            let receiver = self
-                .0
-                .send_request(owner, ShardRequest::Mirror(request))
-                .await;
+            });
+            let receiver = self.0.send_request(owner, request).await;
             batches.pending_replies.push((indexes, receiver));
         }
 
         SubmittedMirror {
             batches,
-            parts: sent,
+            parts: submitted_parts,
         }
     }
 
@@ -97,8 +96,7 @@ impl Broker {
     /// returns each partition's offsets. A partition that fails may have appended its first
     /// batches.
     pub async fn finish_mirror(&self, submitted: SubmittedMirror) -> Outcomes<MirrorLogRange> {
-        let batch_outcomes = submitted.batches.outcomes().await;
-        let mut batch_outcomes = batch_outcomes.into_iter();
+        let mut batch_outcomes = submitted.batches.outcomes().await.into_iter();
 
         let mut outcomes = Vec::new();
         let mut trimmed_parts = Vec::new();
@@ -108,29 +106,31 @@ impl Broker {
             let last = batch_outcomes
                 .by_ref()
                 .take(part.outcome_count)
-                .reduce(Result::and);
-            let ends = last
-                .expect("each part has an outcome")
-                .map(|last| MirrorLogRange {
-                    log_start: last.log_start,
-                    end: part.end.unwrap_or(last.base_offset),
-                });
-            if let (Ok(ends), Some(start)) = (&ends, part.log_start)
-                && start.min(ends.end) > ends.log_start
+                .reduce(Result::and)
+                .expect("each part has an outcome");
+            let outcome = last.map(|last| MirrorLogRange {
+                log_start: last.log_start,
+                end: part.end.unwrap_or(last.base_offset),
+            });
+
+            if let Ok(range) = &outcome
+                && let Some(requested_start) = part.log_start
             {
-                let key = part.key;
-                let before = Some(start.min(ends.end));
-                trimmed_parts.push((index, ends.end));
-                trims.push(TrimPart { key, before });
+                let new_start = requested_start.min(range.end);
+                if new_start > range.log_start {
+                    trimmed_parts.push((index, range.end));
+                    trims.push(TrimPart {
+                        key: part.key,
+                        before: Some(new_start),
+                    });
+                }
             }
-            outcomes.push(ends);
+            outcomes.push(outcome);
         }
 
         if !trims.is_empty() {
-            for ((index, end), start) in trimmed_parts
-                .into_iter()
-                .zip(self.delete_records(trims).await)
-            {
+            let log_starts = self.delete_records(trims).await;
+            for ((index, end), start) in trimmed_parts.into_iter().zip(log_starts) {
                 outcomes[index] = start.map(|log_start| MirrorLogRange { log_start, end });
             }
         }

@@ -60,10 +60,10 @@ impl Broker {
             isolation: Isolation::Uncommitted,
             query: OffsetQuery::Latest,
         };
-        let outcome = self.list_offsets(vec![part]).await.into_iter().next();
-        outcome
-            .unwrap_or(Err(Error::Stopping))
-            .map(|end| end.offset)
+        match self.list_offsets(vec![part]).await.pop() {
+            Some(outcome) => Ok(outcome?.offset),
+            None => Err(Error::Stopping),
+        }
     }
 
     /// Returns the end offset of each requested leader epoch (OffsetForLeaderEpoch, KIP-320).

@@ -9,7 +9,7 @@ use corelog_rt::timeout_at;
 use smallvec::{SmallVec, smallvec};
 
 use crate::api::items::ProduceItem;
-use crate::api::{ProducePart, ProduceRequest, ProducedBatch};
+use crate::api::{ProduceRequest, ProducedBatch};
 use crate::core::{Core, route, store_outcomes};
 use crate::sample::RequestTiming;
 use crate::status::findings::{Finding, FindingKind, FindingSubject};
@@ -71,11 +71,11 @@ impl Broker {
             now,
             timing,
             |submitted, owner, indexes, core_request| match self.0.try_reserve(owner) {
-                Some(permit) => submitted.pending_replies.push((
-                    indexes,
-                    self.0
-                        .send_reserved(permit, ShardRequest::Produce(core_request)),
-                )),
+                Some(permit) => {
+                    let core_request = ShardRequest::Produce(core_request);
+                    let receiver = self.0.send_reserved(permit, core_request);
+                    submitted.pending_replies.push((indexes, receiver));
+                }
                 None => blocked.push((owner, indexes, core_request)),
             },
         );
@@ -84,12 +84,9 @@ impl Broker {
             // Boxed, so that the future of each request stays small.
             Box::pin(async {
                 for (owner, indexes, core_request) in blocked {
-                    submitted.pending_replies.push((
-                        indexes,
-                        self.0
-                            .send_request(owner, ShardRequest::Produce(core_request))
-                            .await,
-                    ));
+                    let core_request = ShardRequest::Produce(core_request);
+                    let receiver = self.0.send_request(owner, core_request).await;
+                    submitted.pending_replies.push((indexes, receiver));
                 }
             })
             .await;
@@ -146,15 +143,9 @@ impl SubmittedProduce {
 
         let mut by_core: Vec<(CoreId, PartIndexes, ShardProduceRequest)> = Vec::new();
         for (index, part) in request.parts.into_iter().enumerate() {
-            let ProducePart {
-                key,
-                verified,
-                header,
-                batch,
-            } = part;
             let routed = match &refusal {
                 Some(reason) => Err(Error::ReadOnly(reason.clone())),
-                None => route(&self.core, key),
+                None => route(&self.core, part.key),
             };
             let (group, owner) = match routed {
                 Ok(destination) => destination,
@@ -166,9 +157,9 @@ impl SubmittedProduce {
 
             let item = ProduceItem {
                 group,
-                verified,
-                header,
-                batch,
+                verified: part.verified,
+                header: part.header,
+                batch: part.batch,
             };
             match by_core.iter_mut().find(|(to, ..)| *to == owner) {
                 // A single batch is sent directly, which saves the allocation of `by_core`.
@@ -204,6 +195,7 @@ impl SubmittedProduce {
                 Err(_) => Err(Error::TimedOut),
             };
 
+            // Allocate only now, so that a request for a single core needs no second list.
             outcomes.resize(self.part_count, None);
             store_outcomes(&mut outcomes, indexes, reply);
         }

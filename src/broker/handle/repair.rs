@@ -56,12 +56,16 @@ impl Broker {
                 if group == GroupId::METADATA || leader.is_some_and(|node| node != self.node()) {
                     return None;
                 }
-                let partition = view.replicas.get(&group).and_then(|replica| {
-                    let key = replica.assignment.key;
-                    view.image.topic(key.topic)?.partition(key.partition)
-                });
-                let voters = partition.map(|p| p.replicas.clone());
-                leaderless.extend(voters.map(|voters| (group, voters)));
+
+                let Some(replica) = view.replicas.get(&group) else {
+                    continue;
+                };
+                let key = replica.assignment.key;
+                if let Some(topic) = view.image.topic(key.topic)
+                    && let Some(partition) = topic.partition(key.partition)
+                {
+                    leaderless.push((group, partition.replicas.clone()));
+                }
             }
             Some(leaderless)
         })
@@ -79,29 +83,26 @@ impl Broker {
         }
 
         let owner = peers::remote_owner(&self.0, node, group);
-        let call = peers::call_node(
-            &self.0,
-            node,
-            owner,
-            PeerRequest::RemainingReplica(group),
-            RESPONSE_WAIT_MAX,
-        );
+        let request = PeerRequest::RemainingReplica(group);
+        let call = peers::call_node(&self.0, node, owner, request, RESPONSE_WAIT_MAX);
         let Ok(PeerResponse::RemainingReplica(Ok(remaining))) = call.await else {
             return StateLoss::Nothing;
         };
-        if remaining
-            .as_ref()
-            .is_some_and(|replica| replica.is_complete)
+        if let Some(replica) = &remaining
+            && replica.is_complete
         {
             return StateLoss::Nothing;
         }
 
         // A node reports no remaining replica both for a failed and for a lost one. An inspection
         // distinguishes them, but version 0.1.0 doesn't support it.
-        let has_state = peers::supports_call(&self.0, node, Call::InspectReplica)
-            && inspect::inspect_replica(&self.0, node, group, ReplicaInspection::State)
-                .await
-                .is_none_or(|state| state.has_state);
+        let has_state = if peers::supports_call(&self.0, node, Call::InspectReplica) {
+            let inspection = ReplicaInspection::State;
+            let state = inspect::inspect_replica(&self.0, node, group, inspection).await;
+            state.is_none_or(|state| state.has_state)
+        } else {
+            false
+        };
 
         match remaining {
             Some(replica) => state_loss_of(&replica, has_state),

@@ -18,7 +18,8 @@ impl Broker {
     /// Returns the offsets of a partition's replica, or `None` unless this core owns one.
     pub fn replica_offsets(&self, key: PartitionKey) -> Option<ReplicaOffsets> {
         self.0.view(|view| {
-            let partition = view.replicas.get(&view.group_of(key).ok()?)?.partition();
+            let group = view.group_of(key).ok()?;
+            let partition = view.replicas.get(&group)?.partition();
             Some(ReplicaOffsets {
                 topic_start: partition.topic_start(),
                 local_start: partition.local_start(),

@@ -19,9 +19,13 @@ impl Broker {
     /// would. The list is empty if the topic does not exist.
     pub fn topic_leaders(&self, topic: TopicId) -> Vec<Leadership> {
         self.0.view(|view| {
-            let partitions = view.image.topic(topic).map(|topic| topic.partitions());
-            let partitions = partitions.unwrap_or_default().iter();
-            partitions
+            let Some(topic) = view.image.topic(topic) else {
+                return Vec::new();
+            };
+
+            topic
+                .partitions()
+                .iter()
                 .map(|partition| routing::advertised_leadership(view, partition.group))
                 .collect()
         })
@@ -52,10 +56,14 @@ impl Broker {
     /// Returns the end offset (exclusive) of the metadata log on each node that responds within a
     /// second.
     pub async fn metadata_log_ends(&self) -> Vec<(NodeId, i64)> {
-        let remote = witness::query_witnesses(&self.0, &[]).await.into_iter();
-        let remote = remote.map(|(node, report)| (node, report.metadata_end));
-        let local = witness::local_report(&self.0).await;
-        let local = local.map(|report| (self.node(), report.metadata_end));
-        remote.chain(local).collect()
+        let mut reports = witness::query_witnesses(&self.0, &[]).await;
+        if let Some(report) = witness::local_report(&self.0).await {
+            reports.push((self.node(), report));
+        }
+
+        reports
+            .into_iter()
+            .map(|(node, report)| (node, report.metadata_end))
+            .collect()
     }
 }

@@ -232,7 +232,9 @@ impl OffsetLookup {
     pub(crate) fn into_result(self) -> Result<OffsetLookupResult> {
         match self {
             OffsetLookup::Done(outcome) => outcome,
-            _ => unreachable!("a job completes lookups that search the log"),
+            OffsetLookup::AtTime { .. } | OffsetLookup::MaxTimestamp { .. } => {
+                unreachable!("a job completes lookups that search the log")
+            }
         }
     }
 }

@@ -52,7 +52,10 @@ impl RequestItemId {
 impl<T> OpenRequests<T> {
     /// Registers a request with at least one item, and returns its id.
     pub(crate) fn open(&mut self, reply_to: ReplyTo, item_count: u32) -> u64 {
-        assert!(item_count > 0);
+        assert!(
+            item_count > 0,
+            "a request without items would never complete"
+        );
         self.0.insert(OpenRequest {
             reply_to,
             outcomes: (0..item_count).map(|_| None).collect(),
@@ -71,19 +74,20 @@ impl<T> OpenRequests<T> {
 
     /// Returns the ids of the requests whose deadline has passed.
     pub(crate) fn timed_out(&self, now: Monotonic) -> BTreeSet<u64> {
-        let is_expired =
-            |request: &OpenRequest<T>| request.wait.as_ref().is_some_and(|wait| wait.end <= now);
-        let expired = self.0.iter().filter(|(_, request)| is_expired(request));
-        expired.map(|(id, _)| id).collect_tree()
+        self.0
+            .iter()
+            .filter(|(_, request)| request.wait.as_ref().is_some_and(|wait| wait.end <= now))
+            .map(|(id, _)| id)
+            .collect_tree()
     }
 
     /// Returns the earliest start time among the requests that have a deadline.
     pub(crate) fn oldest_start(&self) -> Option<Monotonic> {
-        let waits = self
-            .0
+        self.0
             .iter()
-            .filter_map(|(_, request)| request.wait.as_ref());
-        waits.map(|wait| wait.start).min()
+            .filter_map(|(_, request)| request.wait.as_ref())
+            .map(|wait| wait.start)
+            .min()
     }
 
     /// Stores the outcome of one item. If it was the last, removes the request and returns its
@@ -102,10 +106,8 @@ impl<T> OpenRequests<T> {
             .get_mut(id.request_id)
             .expect("an item completes only once");
         let slot = &mut request.outcomes[id.item_index as usize];
-        assert!(
-            slot.replace(outcome).is_none(),
-            "an item completes only once"
-        );
+        assert!(slot.is_none(), "an item completes only once");
+        *slot = Some(outcome);
 
         request.pending_count -= 1;
         if request.pending_count > 0 {

@@ -18,10 +18,11 @@ use crate::{Error, Result};
 pub(crate) async fn run(core: &Rc<Core>, job: SpillAbortedJob) {
     let SpillAbortedJob {
         group,
-        to_write: put,
-        remove_through: dropped,
+        to_write,
+        remove_through,
     } = job;
-    if let Some(last_obsolete) = dropped
+
+    if let Some(last_obsolete) = remove_through
         && let Err(error) = core.log.remove_spill_files(group, last_obsolete).await
     {
         tracing::debug!(
@@ -31,14 +32,11 @@ pub(crate) async fn run(core: &Rc<Core>, job: SpillAbortedJob) {
     }
 
     let mut written = None;
-    if let Some((file, bytes)) = put {
+    if let Some((file, bytes)) = to_write {
         // A failed write is retried later, and the transactions stay in memory until then. The
         // log's monitor already reports a full disk.
-        match core
-            .log
-            .write_spill_file(group, file.last_marker, &bytes)
-            .await
-        {
+        let write = core.log.write_spill_file(group, file.last_marker, &bytes);
+        match write.await {
             Ok(()) => written = Some(file),
             Err(error) => {
                 tracing::debug!(
@@ -79,8 +77,8 @@ pub(super) async fn add_aborted_transactions(
         // that batch, and the partition drops the transaction. Without this check, the fetch would
         // return the batch as committed.
         let compacted_now = core.log.compacted_end(item.group);
-        if compacted_now != compacted_at_read && item.offset < compacted_now.max(compacted_at_read)
-        {
+        let has_compacted = compacted_now != compacted_at_read;
+        if has_compacted && item.offset < compacted_now.max(compacted_at_read) {
             return Ok(SpillLookupOutcome::Outdated(fetched));
         }
 
@@ -104,13 +102,14 @@ pub(super) async fn add_aborted_transactions(
                 continue;
             }
 
-            let file = core.log.read_spill_file(item.group, name).await;
-            let file = file.map_err(|error| Error::Storage(error.to_string()))?;
-            // A file that is gone covered only deleted or compacted records. The next round checks
-            // whether these batches are among them.
-            let aborted =
-                file.map(|file| AbortedTransaction::decode_overlapping(&file, item.offset, end));
-            loaded_files.insert(name, aborted.unwrap_or_default());
+            let aborted = match core.log.read_spill_file(item.group, name).await {
+                Ok(Some(file)) => AbortedTransaction::decode_overlapping(&file, item.offset, end),
+                // A file that is gone covered only deleted or compacted records. The next round
+                // checks whether these batches are among them.
+                Ok(None) => Vec::new(),
+                Err(error) => return Err(Error::Storage(error.to_string())),
+            };
+            loaded_files.insert(name, aborted);
         }
     }
 }

@@ -120,13 +120,8 @@ async fn write_letters(
         }
 
         if let Some((count, reason)) = packed.refused {
-            log_dropped_letters(
-                core,
-                key,
-                count,
-                done,
-                &format!("the topic can't take them: {reason}"),
-            );
+            let reason = format!("the topic can't take them: {reason}");
+            log_dropped_letters(core, key, count, done, &reason);
         }
 
         *remaining = rest;
@@ -174,17 +169,22 @@ async fn prepare_topic(core: &Rc<Core>, key: &SharePartitionKey) -> Result<DeadL
 
 /// Decides from `image` what to do with the dead letters of a share group's partition.
 fn plan(image: &MetadataImage, key: &SharePartitionKey) -> DeadLetterPlan {
-    let (Some(name), Some(source)) = (image.dead_letter_topic(&key.group), image.topic(key.topic))
-    else {
+    let Some(name) = image.dead_letter_topic(&key.group) else {
         return DeadLetterPlan::Drop(None);
     };
-    match (image.check_dead_letter_topic(name), image.topic_named(name)) {
-        (Err(error), _) => DeadLetterPlan::Drop(Some(error.message)),
-        (Ok(()), None) => DeadLetterPlan::CreateTopic(TopicSpec::for_dead_letters(name)),
-        (Ok(()), Some(topic)) => DeadLetterPlan::Write {
+    let Some(source) = image.topic(key.topic) else {
+        return DeadLetterPlan::Drop(None);
+    };
+    if let Err(error) = image.check_dead_letter_topic(name) {
+        return DeadLetterPlan::Drop(Some(error.message));
+    }
+
+    match image.topic_named(name) {
+        Some(topic) => DeadLetterPlan::Write {
             destination: DeadLetterDestination::new(topic, key, &source.name),
             copies_records: image.copies_dead_letters(&key.group),
         },
+        None => DeadLetterPlan::CreateTopic(TopicSpec::for_dead_letters(name)),
     }
 }
 
@@ -195,12 +195,12 @@ async fn read_originals(
     source: PartitionKey,
     offset: Offset,
 ) -> Result<OriginalBatches> {
-    let read =
-        match call_leader(core, source, |group| ForwardedRequest::Read(group, offset)).await? {
-            PeerResponse::Records(read) => read,
-            _ => Err(Error::TimedOut),
-        };
+    let response = call_leader(core, source, |group| ForwardedRequest::Read(group, offset)).await?;
+    let PeerResponse::Records(read) = response else {
+        return Err(Error::TimedOut);
+    };
 
+    // Each range covers at least `offset`, so that the caller makes progress.
     let next = Offset(offset.0 + 1);
     match read {
         Ok(batches) => {
@@ -220,11 +220,11 @@ async fn read_originals(
 async fn append_at_leader(core: &Rc<Core>, partition: PartitionKey, batch: BytesMut) -> Result<()> {
     let header =
         corelog_record::BatchHeader::parse(&batch).expect("a batch built by this broker is valid");
-    match call_leader(core, partition, |group| {
+    let call = call_leader(core, partition, |group| {
         ForwardedRequest::Append(group, header, batch)
-    })
-    .await?
-    {
+    });
+
+    match call.await? {
         PeerResponse::Produced(mut outcomes) => {
             outcomes.pop().unwrap_or(Err(Error::TimedOut)).map(drop)
         }
@@ -253,13 +253,12 @@ fn log_dropped_letters(
     letters: &[DeadLetter],
     reason: &str,
 ) {
-    let offset = |letter: Option<&DeadLetter>| letter.map(|letter| letter.offset.0);
     tracing::error!(
         group = key.group,
         partition = source_label(core, key),
         count,
-        first = offset(letters.first()),
-        last = offset(letters.last()),
+        first = letters.first().map(|letter| letter.offset.0),
+        last = letters.last().map(|letter| letter.offset.0),
         "records are given up without their dead letters: {reason}"
     );
 }

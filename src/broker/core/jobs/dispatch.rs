@@ -15,7 +15,7 @@ use crate::repair::{batches, blocks, kept_logs, scrub, segments, snapshot};
 use crate::replication::catch_up;
 use crate::step::job::{DurableReply, FlushAndReplyJob, Job, SyncProducerIdsJob};
 use crate::step::message::ShardReply;
-use crate::{Error, Outcomes, Result};
+use crate::{Error, Outcomes};
 
 /// The maximum number of concurrent disk reads per core for other replicas: for catch-up, snapshots
 /// and repair.
@@ -73,10 +73,7 @@ fn refuse_job(core: &Core, job: Job) {
         ),
         Job::ServeSegment(job) => (job.reply_to, ShardReply::Segment(Err(Error::Stopping))),
         Job::ConfirmLog(job) => (job.reply_to, ShardReply::Inspected(None)),
-        Job::FlushAndReply(FlushAndReplyJob {
-            reply_to,
-            reply: flushed,
-        }) => match flushed {
+        Job::FlushAndReply(FlushAndReplyJob { reply_to, reply }) => match reply {
             DurableReply::Markers(outcomes) => (
                 reply_to,
                 ShardReply::Produce(stopping_outcomes(outcomes.len())),
@@ -92,7 +89,22 @@ fn refuse_job(core: &Core, job: Job) {
             ShardReply::TierCheck(Box::new(Err(Error::Stopping.into()))),
         ),
         Job::ReportHealth(reply_to) => (reply_to, health::shutdown_report()),
-        _ => return,
+        // These jobs send no reply themselves.
+        Job::AwaitDirectory(_)
+        | Job::RemoveReplica(_)
+        | Job::Scrub(_)
+        | Job::CatchUp(_)
+        | Job::LoadCoordinator(_)
+        | Job::WriteMarkers(_)
+        | Job::ResolveDoubts(..)
+        | Job::DeadLetters(_)
+        | Job::SpillAborted(_)
+        | Job::Rescue(_)
+        | Job::SendSnapshot(_)
+        | Job::InstallSnapshot(_)
+        | Job::SyncProducerIds(_)
+        | Job::RepairBlocks(_)
+        | Job::RepairBatches(_) => return,
     };
 
     core.deliver_reply(reply_to, reply);
@@ -116,10 +128,6 @@ async fn catch_up_producer_ids(core: &Rc<Core>, job: SyncProducerIdsJob) {
 
 /// Flushes the log, and then sends the reply that had to wait until its writes were durable.
 async fn flush_and_reply(core: &Rc<Core>, job: FlushAndReplyJob) {
-    let FlushAndReplyJob {
-        reply_to,
-        reply: flushed,
-    } = job;
     let flushing = core.log.flush();
     let is_flushed = if core.other_nodes().is_empty() {
         Some(flushing.await)
@@ -127,7 +135,8 @@ async fn flush_and_reply(core: &Rc<Core>, job: FlushAndReplyJob) {
         // A stalled disk must not block a requester that a new leader could serve.
         timeout(&core.rt, FLUSH_WAIT_MAX, flushing).await.ok()
     };
-    let reply = match flushed {
+
+    let reply = match job.reply {
         DurableReply::Markers(outcomes) => {
             ShardReply::Produce(apply_flush_result(outcomes, is_flushed))
         }
@@ -135,7 +144,7 @@ async fn flush_and_reply(core: &Rc<Core>, job: FlushAndReplyJob) {
             ShardReply::Trim(apply_flush_result(outcomes, is_flushed))
         }
     };
-    core.deliver_reply(reply_to, reply);
+    core.deliver_reply(job.reply_to, reply);
 }
 
 /// Turns the successful `outcomes` into errors unless the flush has succeeded. `is_flushed` is
@@ -146,6 +155,12 @@ fn apply_flush_result<T>(outcomes: Outcomes<T>, is_flushed: Option<bool>) -> Out
         Some(false) => Error::Storage("the log takes no more writes".into()),
         None => Error::TimedOut,
     };
-    let fail = |outcome: Result<T>| outcome.and_then(|_| Err(error.clone()));
-    outcomes.into_iter().map(fail).collect()
+
+    outcomes
+        .into_iter()
+        .map(|outcome| match outcome {
+            Ok(_) => Err(error.clone()),
+            Err(earlier_error) => Err(earlier_error),
+        })
+        .collect()
 }

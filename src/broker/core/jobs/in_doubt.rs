@@ -90,7 +90,12 @@ async fn request_outcome(core: &Rc<Core>, open: &ProducerInfo) -> Option<TxnReso
         }
     }
 
-    have_all_replied.then(TxnResolution::default)
+    if !have_all_replied {
+        return None;
+    }
+
+    // No coordinator has this producer.
+    Some(TxnResolution::default())
 }
 
 /// Returns the partitions of `__transaction_state`.
@@ -99,11 +104,14 @@ fn coordinator_partitions(image: &MetadataImage) -> Vec<PartitionKey> {
         return Vec::new();
     };
 
-    let keys = topic.partitions().iter().map(|partition| PartitionKey {
-        topic: topic.id,
-        partition: partition.index,
-    });
-    keys.collect()
+    topic
+        .partitions()
+        .iter()
+        .map(|partition| PartitionKey {
+            topic: topic.id,
+            partition: partition.index,
+        })
+        .collect()
 }
 
 /// Sends a request to the coordinator of `key`, on any node. Returns `None` after any failure.
@@ -132,10 +140,7 @@ async fn call_coordinator(
     });
     core.call(owner, request, REPLY_WAIT_MAX).await.ok()?;
 
-    match corelog_rt::timeout(&core.rt, REPLY_WAIT_MAX, result)
-        .await
-        .ok()??
-    {
+    match core.wait_for_reply(result, REPLY_WAIT_MAX).await.ok()? {
         ShardReply::CoordinatorResult(Ok(CoordinatorReply::Transaction(reply))) => Some(reply),
         _ => None,
     }

@@ -65,8 +65,10 @@ pub(super) async fn read_from_learners(
     // The learners may lack only the start. Steps double until one reaches records, and then halve.
     let mut lacking = lost.start;
     while earliest.from.0 - lacking.0 > 1 {
-        let step = (lacking.0 - lost.start.0 + 1).min((earliest.from.0 - lacking.0) / 2);
-        let probed = lacking.plus(step);
+        let doubled_step = lacking.0 - lost.start.0 + 1;
+        let halved_step = (earliest.from.0 - lacking.0) / 2;
+        let probed = lacking.plus(doubled_step.min(halved_step));
+
         let probed_batches = read_from_any_learner(core, group, probed..lost.end).await?;
         if probed_batches.is_empty() {
             lacking = probed;
@@ -94,14 +96,20 @@ async fn read_from_any_learner(
         }
 
         let Some(received) = read_batches(core, learner.node, group, wanted.start).await else {
-            silent_node = silent_node.or(learner.must_respond.then_some(learner.node));
+            if learner.must_respond && silent_node.is_none() {
+                silent_node = Some(learner.node);
+            }
             continue;
         };
-        let is_usable = |(header, _): &LearnerBatch| {
-            let is_wanted = header.base_offset < wanted.end && header.next_offset() > wanted.start;
-            is_wanted && !is_outdated(core, group, header)
-        };
-        let usable: Vec<LearnerBatch> = received.into_iter().take_while(is_usable).collect();
+
+        let usable: Vec<LearnerBatch> = received
+            .into_iter()
+            .take_while(|(header, _)| {
+                let is_wanted =
+                    header.base_offset < wanted.end && header.next_offset() > wanted.start;
+                is_wanted && !is_outdated(core, group, header)
+            })
+            .collect();
         if !usable.is_empty() {
             return Ok(usable);
         }
@@ -155,8 +163,9 @@ async fn read_batches(
     }
 
     let received = received.freeze();
-    let complete = iter_batches(&received).map_while(Result::ok);
-    Some(Vec::from_iter(
-        complete.map(|(header, batch)| (header, received.slice_ref(batch))),
-    ))
+    let batches = iter_batches(&received)
+        .map_while(Result::ok)
+        .map(|(header, batch)| (header, received.slice_ref(batch)))
+        .collect();
+    Some(batches)
 }

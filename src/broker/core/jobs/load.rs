@@ -60,27 +60,29 @@ pub(crate) async fn run(core: &Rc<Core>, mut job: LoadCoordinatorJob) {
             }
         };
 
-        let failure = match action {
+        let error = match action {
             LoadAction::Finish => return,
-            LoadAction::Read(read, end) => read_and_replay(core, &mut job, read, end).await.err(),
+            LoadAction::Read(read, end) => match read_and_replay(core, &mut job, read, end).await {
+                Ok(()) => continue,
+                Err(error) => error,
+            },
             LoadAction::Wait(wait) => {
                 core.rt.sleep(wait).await;
                 continue;
             }
-            LoadAction::Failed(error) => Some(error),
+            LoadAction::Failed(error) => error,
         };
-        if let Some(error) = failure {
-            let message = error.to_string();
-            if message != last_logged {
-                let partition = core.view(|view| view.label(job.group));
-                tracing::error!(
-                    partition,
-                    "cannot load a coordinator, and will retry: {message}"
-                );
-                last_logged = message;
-            }
-            core.rt.sleep(RETRY_INTERVAL).await;
+
+        let message = error.to_string();
+        if message != last_logged {
+            let partition = core.view(|view| view.label(job.group));
+            tracing::error!(
+                partition,
+                "cannot load a coordinator, and will retry: {message}"
+            );
+            last_logged = message;
         }
+        core.rt.sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -172,8 +174,10 @@ fn next_action(
 fn resume_offset(shard: &mut Shard, job: &LoadCoordinatorJob) -> Option<Offset> {
     let hosted = shard
         .coordinators_mut()
-        .get_instance_mut(job.group, job.instance);
-    hosted.filter(|hosted| hosted.is_loading())?;
+        .get_instance_mut(job.group, job.instance)?;
+    if !hosted.is_loading() {
+        return None;
+    }
     let replica = shard.view().replicas.get(&job.group)?;
     Some(job.from.max(replica.partition().local_start()))
 }

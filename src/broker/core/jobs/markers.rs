@@ -15,8 +15,6 @@ use crate::coordinators::{marker_parts, partition_label};
 use crate::core::core::Core;
 use crate::core::permit::wait_for_permit;
 use crate::core::{controller, scatter};
-use crate::shard::Shard;
-use crate::step::effects::Effects;
 use crate::step::job::WriteMarkersJob;
 
 /// The first pause before failed markers are written again. It doubles with each attempt.
@@ -29,25 +27,27 @@ const METADATA_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Writes a transaction's markers to all its partitions, and then notifies the coordinator. Ends
 /// early if another instance of the coordinator takes over.
 pub(crate) async fn run(core: &Rc<Core>, job: WriteMarkersJob) {
-    let is_current = || {
-        core.shard.with(|shard| {
-            let hosted = shard
-                .coordinators_mut()
-                .get_instance_mut(job.group, job.instance);
-            hosted.is_some()
-        })
-    };
-    if !write_all_markers(core, &job, is_current).await {
+    if !write_all_markers(core, &job, || is_current_instance(core, &job)).await {
         return;
     }
 
-    let marked = || {
+    let make_event = || {
         CoordinatorEvent::MarkersWritten(WrittenMarkers {
             transactional_id: job.mark.transactional_id.clone(),
             producer: job.mark.producer,
         })
     };
-    notify_coordinator(core, job.group, job.instance, marked).await;
+    notify_coordinator(core, job.group, job.instance, make_event).await;
+}
+
+/// Returns whether the instance of the coordinator that started `job` is still the current one.
+fn is_current_instance(core: &Core, job: &WriteMarkersJob) -> bool {
+    core.shard.with(|shard| {
+        shard
+            .coordinators_mut()
+            .get_instance_mut(job.group, job.instance)
+            .is_some()
+    })
 }
 
 /// Writes markers until each partition of the transaction has one or is certainly deleted. Returns
@@ -74,12 +74,12 @@ async fn write_all_markers(
         let mut parts = core.view(|view| marker_parts(view.image, job));
         parts.retain(|part| !done.contains(&part.key));
         if parts.is_empty() {
-            match resolve_partitions(core, job).await {
-                Some(confirmed) if confirmed.iter().all(|part| done.contains(&part.key)) => {
-                    return true;
-                }
-                _ => continue,
+            if let Some(confirmed) = resolve_partitions(core, job).await
+                && confirmed.iter().all(|part| done.contains(&part.key))
+            {
+                return true;
             }
+            continue;
         }
 
         let outcomes = scatter::write_markers(core, parts.clone()).await;
@@ -96,7 +96,8 @@ async fn write_all_markers(
         }
 
         if let Some((part, error)) = failed.first() {
-            if backoff == RETRY_BACKOFF_MAX && !std::mem::replace(&mut has_warned, true) {
+            if backoff == RETRY_BACKOFF_MAX && !has_warned {
+                has_warned = true;
                 let partition = core.view(|view| partition_label(view.image, part.key));
                 tracing::warn!(
                     id,
@@ -121,24 +122,41 @@ pub(crate) async fn resolve_partitions(
     core: &Rc<Core>,
     job: &WriteMarkersJob,
 ) -> Option<Vec<MarkerPart>> {
-    let partition_count: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
-    let resolve = || core.view(|view| marker_parts(view.image, job));
-    let has_controller = || {
-        core.view(|view| {
-            let leader = view.leadership(GroupId::METADATA).leader;
-            leader.is_some_and(|node| view.can_reach(node))
-        })
-    };
     while !core.is_shutting_down() {
-        if core.view(|view| view.boot.is_complete())
-            && (!has_controller() || controller::ensure_current_metadata(core).await)
-            && (resolve().len() == partition_count || wait_for_permit(core).await.is_ok())
-        {
-            return Some(resolve());
+        if catch_up_for_markers(core, job).await {
+            return Some(core.view(|view| marker_parts(view.image, job)));
         }
         core.rt.sleep(METADATA_RETRY_INTERVAL).await;
     }
     None
+}
+
+/// Makes one attempt to catch up with the metadata. Returns whether this node's image may now be
+/// used to resolve the topic names of the transaction.
+async fn catch_up_for_markers(core: &Rc<Core>, job: &WriteMarkersJob) -> bool {
+    if !core.view(|view| view.boot.is_complete()) {
+        return false;
+    }
+
+    let has_controller = core.view(|view| {
+        let leader = view.leadership(GroupId::METADATA).leader;
+        leader.is_some_and(|node| view.can_reach(node))
+    });
+    if has_controller {
+        let is_caught_up = controller::ensure_current_metadata(core).await;
+        if !is_caught_up {
+            return false;
+        }
+    }
+
+    let partition_count: usize = job.mark.partitions.values().map(BTreeSet::len).sum();
+    let resolved_count = core.view(|view| marker_parts(view.image, job).len());
+    if resolved_count == partition_count {
+        return true;
+    }
+
+    // A partition is missing from the image, so the quorum must confirm its deletion.
+    wait_for_permit(core).await.is_ok()
 }
 
 /// Returns the markers that must be written again, each with its error. Returns `None` if a newer
@@ -188,20 +206,24 @@ pub(super) async fn notify_coordinator(
     instance: u64,
     make_event: impl Fn() -> CoordinatorEvent,
 ) {
-    let try_notify = |shard: &mut Shard, effects: &mut Effects| {
-        let capacity = shard.check_coordinator_capacity(group, effects);
-        let Some(hosted) = shard.coordinators_mut().get_instance_mut(group, instance) else {
-            return true;
-        };
-        if let Err(error) = capacity {
-            hosted.warn_write_blocked(&error);
-            return false;
+    loop {
+        let is_done = core.run(|shard, effects| {
+            let capacity = shard.check_coordinator_capacity(group, effects);
+            let Some(hosted) = shard.coordinators_mut().get_instance_mut(group, instance) else {
+                return true;
+            };
+            if let Err(error) = capacity {
+                hosted.warn_write_blocked(&error);
+                return false;
+            }
+
+            shard.with_coordinator(group, effects, |hosted, cx| hosted.step(make_event(), cx));
+            true
+        });
+        if is_done || core.is_shutting_down() {
+            return;
         }
 
-        shard.with_coordinator(group, effects, |hosted, cx| hosted.step(make_event(), cx));
-        true
-    };
-    while !core.run(try_notify) && !core.is_shutting_down() {
         core.rt.sleep(RETRY_BACKOFF_MAX).await;
     }
 }

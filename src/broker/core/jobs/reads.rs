@@ -6,7 +6,7 @@ use std::rc::Rc;
 use corelog_base::{GroupId, Offset, TimestampMs};
 use corelog_rt::{join_all, join_limited};
 
-use super::aborted_spill;
+use super::aborted_spill::{SpillLookupOutcome, add_aborted_transactions};
 use crate::api::items::FetchItem;
 use crate::api::{FetchedPartition, Isolation, OffsetLookupResult};
 use crate::core::core::Core;
@@ -37,8 +37,8 @@ pub(super) async fn run_fetch(core: &Rc<Core>, mut job: FetchJob) {
         .zip(parts)
         .map(async |(read, part)| {
             let outcome = complete_read(core, &job, &read.item, part).await;
-            let add_backlog = |shard: &mut Shard| shard.with_backlog(&read.item, outcome);
-            core.shard.with(add_backlog)
+            core.shard
+                .with(|shard| shard.with_backlog(&read.item, outcome))
         });
     let outcomes = join_limited(reads, PARTITIONS_PER_REQUEST_MAX).await;
 
@@ -69,19 +69,21 @@ async fn complete_read(
         let isolation = job.request.isolation;
         let outcome = read_partition(core, job.reply_to, &local_item, isolation, part).await;
 
+        let is_overtaken = core.shard.with(|shard| {
+            shard
+                .reader(item.group)
+                .is_ok_and(|reader| reader.is_only_in_bucket(plan.from))
+        });
+        if !is_overtaken {
+            return outcome;
+        }
+
         let options = PartitionReadOptions {
             source: job.request.source,
             isolation,
             min_one_batch: plan.at_least_one,
         };
-        let repeated = core.shard.with(|shard| {
-            let is_overtaken = shard.reader(item.group).ok()?.is_only_in_bucket(plan.from);
-            is_overtaken.then(|| shard.read_partition(item, options))
-        });
-        match repeated {
-            Some(repeated) => part = repeated,
-            None => return outcome,
-        }
+        part = core.shard.with(|shard| shard.read_partition(item, options));
     }
 }
 
@@ -99,9 +101,9 @@ async fn read_partition(
         PartitionRead::Done(outcome) => return outcome,
         PartitionRead::NeedsAborted {
             fetched,
-            compacted_end: compacted,
+            compacted_end,
             plan,
-        } => (fetched, plan, Some(compacted)),
+        } => (fetched, plan, Some(compacted_end)),
         PartitionRead::NeedsDisk { fetched, plan } => (fetched, plan, None),
     };
 
@@ -109,8 +111,8 @@ async fn read_partition(
 
     // The loop repeats only if a segment is compacted for the first time during the read.
     loop {
-        let compacted = match compacted_at_read.take() {
-            Some(compacted) => compacted,
+        let compacted_end = match compacted_at_read.take() {
+            Some(compacted_end) => compacted_end,
             None => {
                 let batches = plan.run_paced(&core.log).await.map_err(|error| {
                     let from = Some(item.offset);
@@ -130,11 +132,9 @@ async fn read_partition(
             }
         };
 
-        match aborted_spill::add_aborted_transactions(core, item, isolation, fetched, compacted)
-            .await?
-        {
-            aborted_spill::SpillLookupOutcome::Complete(complete) => return Ok(complete),
-            aborted_spill::SpillLookupOutcome::Outdated(outdated) => fetched = outdated,
+        match add_aborted_transactions(core, item, isolation, fetched, compacted_end).await? {
+            SpillLookupOutcome::Complete(complete) => return Ok(complete),
+            SpillLookupOutcome::Outdated(outdated) => fetched = outdated,
         }
     }
 }
@@ -155,24 +155,21 @@ pub(super) async fn run_offset_lookups(core: &Rc<Core>, job: ListOffsetsJob) {
         };
 
         let outcome = look_up_offset(core, reply_to, group, time, offsets.clone()).await;
-        (
-            outcome,
-            TimeSearch::new(core, group, time, offsets).map(Box::new),
-        )
+        let search = TimeSearch::new(core, group, time, offsets).map(Box::new);
+        (outcome, search)
     });
     let local = join_limited(lookups, PARTITIONS_PER_REQUEST_MAX).await;
     let (mut outcomes, searches): (Vec<_>, Vec<_>) = local.into_iter().unzip();
 
-    join_all(
-        outcomes
-            .iter_mut()
-            .zip(searches)
-            .filter_map(|(outcome, search)| {
-                let (search, local) = search.zip(outcome.clone().ok())?;
-                Some(async move { *outcome = search.run(local).await })
-            }),
-    )
-    .await;
+    let mut bucket_searches = Vec::new();
+    for (outcome, search) in outcomes.iter_mut().zip(searches) {
+        if let Some(search) = search
+            && let Ok(local) = *outcome
+        {
+            bucket_searches.push(async move { *outcome = search.run(local).await });
+        }
+    }
+    join_all(bucket_searches).await;
 
     core.deliver_reply(reply_to, ShardReply::ListOffsets(outcomes));
 }

@@ -17,7 +17,6 @@ use super::learner_reads::{LearnerRead, read_from_learners};
 use crate::coordinators::{RescueFile, RescuedRecords};
 use crate::core::core::Core;
 use crate::replication::ReplicationDriver;
-use crate::shard::Shard;
 use crate::step::job::{LoadCoordinatorJob, RescueJob};
 
 /// The maximum size of one read of a coordinator's partition.
@@ -33,7 +32,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Saves the intact records of a coordinator's corrupt partition, and replaces its log. Retries
 /// until that succeeds or the node stops.
 pub(crate) async fn run(core: &Rc<Core>, job: RescueJob) {
-    let mut last_logged = String::new();
     while !core.view(|view| view.boot.is_ready()) {
         if core.is_shutting_down() {
             return;
@@ -42,6 +40,7 @@ pub(crate) async fn run(core: &Rc<Core>, job: RescueJob) {
     }
 
     // Try at least once, even during a shutdown: the coordinator's state exists only in this job.
+    let mut last_logged = String::new();
     while let Err(error) = try_rescue(core, &job).await {
         if core.is_shutting_down() {
             return;
@@ -93,11 +92,12 @@ async fn try_rescue(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorL
     let saved = RescueFile { term, batches };
     let file_error = |source| CoordinatorLogError::file(&path, source);
     if let Some(dir) = path.parent() {
-        let created = core.rt.create_dir_all(dir).await;
-        created.map_err(file_error)?;
+        core.rt.create_dir_all(dir).await.map_err(file_error)?;
     }
-    let written = core.rt.write_small(&path, saved.encode()).await;
-    written.map_err(file_error)?;
+    core.rt
+        .write_small(&path, saved.encode())
+        .await
+        .map_err(file_error)?;
 
     reset_log_unless_stopping(core, group, term).await
 }
@@ -126,9 +126,11 @@ async fn read_rescue_file(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(CoordinatorLogError::file(path, error)),
     };
-    let saved = RescueFile::decode(&bytes);
-    let corrupt = || CoordinatorLogError::CorruptFile(path.to_owned());
-    saved.map(Some).ok_or_else(corrupt)
+
+    match RescueFile::decode(&bytes) {
+        Some(saved) => Ok(Some(saved)),
+        None => Err(CoordinatorLogError::CorruptFile(path.to_owned())),
+    }
 }
 
 /// Collects the records for the new log from the coordinator's state, the old log, and the
@@ -138,18 +140,15 @@ async fn collect_intact_records(
     job: &RescueJob,
 ) -> Result<Option<RescuedRecords>, CoordinatorLogError> {
     let group = job.group;
+    let (mut from, end) = core.view(|view| match view.replicas.get(&group) {
+        Some(replica) => {
+            let partition = replica.partition();
+            (partition.local_start(), partition.high_watermark())
+        }
+        None => (Offset(0), Offset(0)),
+    });
+
     let mut intact = RescuedRecords::default();
-    let log_bounds = |shard: &mut Shard| {
-        let partition = shard
-            .view()
-            .replicas
-            .get(&group)
-            .map(|replica| replica.partition());
-        partition.map_or((Offset(0), Offset(0)), |p| {
-            (p.local_start(), p.high_watermark())
-        })
-    };
-    let (mut from, end) = core.shard.with(log_bounds);
     if let Some(coordinator_state) = &job.snapshot {
         for batch in &coordinator_state.batches {
             let header = BatchHeader::parse(batch).expect("a batch built by this broker is valid");
@@ -165,9 +164,12 @@ async fn collect_intact_records(
         }
 
         // End each read before the next known corruption.
-        let corruption_starts = job.corrupt_ranges.iter().map(|lost| lost.start);
-        let read_end = corruption_starts.filter(|start| *start > from).min();
-        let read_end = read_end.map_or(end, |start| start.min(end));
+        let read_end = job
+            .corrupt_ranges
+            .iter()
+            .map(|lost| lost.start)
+            .filter(|start| *start > from)
+            .fold(end, Offset::min);
         let read = match core.log.read(group, from, read_end, READ_BYTES_MAX, true) {
             Ok(BatchRead::Ready(chunks)) => Ok(chunks),
             Ok(BatchRead::Disk(plan)) => plan.run(&core.log).await,
@@ -264,8 +266,10 @@ pub(crate) async fn restore_rescued_records(
     job: &LoadCoordinatorJob,
 ) -> Result<bool, CoordinatorLogError> {
     let group = job.group;
-    let may_have_file = |shard: &mut Shard| shard.coordinators_mut().rescues.may_have_file(group);
-    if !core.shard.with(may_have_file) {
+    let may_have_file = core
+        .shard
+        .with(|shard| shard.coordinators_mut().rescues.may_have_file(group));
+    if !may_have_file {
         return Ok(true);
     }
 
@@ -290,11 +294,8 @@ pub(crate) async fn restore_rescued_records(
         let (_, batch) = batch?;
         let batch = BytesMut::from(batch);
         core.run(|shard, effects| {
-            if shard
-                .coordinators_mut()
-                .get_instance_mut(group, job.instance)
-                .is_some()
-            {
+            let coordinators = shard.coordinators_mut();
+            if coordinators.get_instance_mut(group, job.instance).is_some() {
                 shard.with_coordinator(group, effects, |hosted, cx| hosted.append(batch, cx));
             }
         });
@@ -302,17 +303,17 @@ pub(crate) async fn restore_rescued_records(
 
     // Keep the file until the new log has stored all its records.
     loop {
-        let is_stored = |shard: &mut Shard| {
+        let is_stored = core.shard.with(|shard| {
             let hosted = shard
                 .coordinators_mut()
                 .get_instance_mut(group, job.instance)?;
             Some(hosted.is_fully_committed())
-        };
-        match core.shard.with(is_stored) {
+        });
+        match is_stored {
             None => return Ok(false),
             Some(true) => break,
-            Some(_) if core.is_shutting_down() => return Ok(false),
-            Some(_) => core.rt.sleep(POLL_INTERVAL).await,
+            Some(false) if core.is_shutting_down() => return Ok(false),
+            Some(false) => core.rt.sleep(POLL_INTERVAL).await,
         }
     }
 
@@ -320,7 +321,8 @@ pub(crate) async fn restore_rescued_records(
     // and would lose all newer records.
     let mut has_logged = false;
     while let Err(error) = remove_file_durably(core, &path).await {
-        if !std::mem::replace(&mut has_logged, true) {
+        if !has_logged {
+            has_logged = true;
             tracing::error!(
                 "the coordinator serves no clients until {} is removed: {error}",
                 path.display()
@@ -343,10 +345,11 @@ pub(crate) async fn restore_rescued_records(
 
 /// Removes a file and flushes its directory, so that a crash cannot bring the file back.
 async fn remove_file_durably(core: &Rc<Core>, path: &Path) -> io::Result<()> {
-    match core.rt.remove_file(path).await {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        // An earlier attempt may have removed the file without flushing the directory.
-        _ => {}
+    // An earlier attempt may have removed the file without flushing the directory.
+    if let Err(error) = core.rt.remove_file(path).await
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        return Err(error);
     }
 
     match path.parent() {

@@ -18,6 +18,7 @@ use crate::api::PartitionKey;
 use crate::core::testing::{CoreFixture, check, grow_to_three_replicas};
 use crate::metadata::UpdateContent;
 use crate::repair::RepairDriver;
+use crate::shard::Shard;
 
 const GROUP_COUNT: i64 = 300;
 

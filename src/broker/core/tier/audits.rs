@@ -47,15 +47,17 @@ pub(super) async fn audit_partition(
         checked_end.set(end);
         on_progress(end);
     };
-    let compared = compare(&bucket, &listing, &view, depth, &track_progress).await;
-    let mut report = compared.inspect_err(|error| {
-        // Consumers would fail at the same object.
-        if checked_end.get() < view.local_start {
-            core.tier
-                .failed_reads
-                .record(group, checked_end.get(), error);
+    let mut report = match compare(&bucket, &listing, &view, depth, &track_progress).await {
+        Ok(report) => report,
+        Err(error) => {
+            // Consumers would fail at the same object.
+            let failed_at = checked_end.get();
+            if failed_at < view.local_start {
+                core.tier.failed_reads.record(group, failed_at, &error);
+            }
+            return Err(error.into());
         }
-    })?;
+    };
 
     for (index, mut lost) in std::mem::take(&mut report.recovered_indexes) {
         if let Err(error) = bucket.put(&index.key(), vec![index.encode()]).await {
@@ -70,13 +72,18 @@ pub(super) async fn audit_partition(
     }
     report.losses.cold_sort_by_key(|lost| lost.offsets.start);
 
-    let is_owner = !report.unnamed.is_empty() && may_delete_objects(core, &bucket.inner).await;
+    // The ownership matters only for unnamed objects, so skip its check if there are none.
+    let is_owner = if report.unnamed.is_empty() {
+        false
+    } else {
+        may_delete_objects(core, &bucket.inner).await
+    };
     let recorded = with_leader(core, group, |leader| {
         leader.finish_audit(&view, &mut report, is_owner)
     });
-    recorded
-        .flatten()
-        .ok_or_else(|| outdated_error(core, group))?;
+    if recorded.flatten().is_none() {
+        return Err(outdated_error(core, group).into());
+    }
 
     poll_leader(core, group);
     Ok(report)
@@ -96,9 +103,11 @@ pub(super) async fn audit_copy(
     let mut report = compare(&copy, &listing, &view, depth, on_progress).await?;
 
     report.unnamed.clear();
-    report
-        .losses
-        .extend(report.recovered_indexes.drain(..).map(|(_, lost)| lost));
+
+    // Nothing is stored in a copy, so an index that could be rebuilt stays a loss.
+    for (_, lost) in report.recovered_indexes.drain(..) {
+        report.losses.push(lost);
+    }
     report.losses.cold_sort_by_key(|lost| lost.offsets.start);
     Ok(report)
 }
@@ -109,10 +118,10 @@ pub(super) fn view_with_bucket(
     group: GroupId,
 ) -> crate::Result<(BucketView, RetryingBucket)> {
     let view = with_leader(core, group, |leader| leader.bucket_view());
-    let bucket = core
-        .bucket()
-        .map(|bucket| RetryingBucket::new(core, bucket));
-    view.zip(bucket).ok_or_else(|| outdated_error(core, group))
+    match (view, core.bucket()) {
+        (Some(view), Some(bucket)) => Ok((view, RetryingBucket::new(core, bucket))),
+        _ => Err(outdated_error(core, group)),
+    }
 }
 
 /// Returns the error after which a client starts again at the current leader.

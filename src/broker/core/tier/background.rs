@@ -14,7 +14,8 @@ use crate::step::message::METADATA_CORE;
 pub(crate) fn start_once_configured(core: &Rc<Core>) {
     let is_configured =
         core.view(|view| view.image.tier_location().is_some() && view.boot.is_complete());
-    if is_configured && !core.tier.has_started.replace(true) {
+    if is_configured && !core.tier.has_started.get() {
+        core.tier.has_started.set(true);
         spawn_loops(core);
     }
 }

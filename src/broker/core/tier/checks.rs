@@ -55,8 +55,9 @@ async fn poll_check(
         Some(id) => id,
         None => start_check(core, group, request.action)?,
     };
-    let check = core.tier.checks.with(|checks| checks.get(&id).cloned());
-    let check = check.ok_or_else(|| outdated_error(core, group))?;
+    let Some(check) = core.tier.checks.with(|checks| checks.get(&id).cloned()) else {
+        return Err(outdated_error(core, group).into());
+    };
 
     check.polled_at.set(core.rt.now());
     let deadline = core.rt.now() + POLL_WAIT_MAX;
@@ -79,13 +80,13 @@ fn start_check(
     group: GroupId,
     action: TierCheckAction,
 ) -> Result<u64, TierCommandError> {
-    let is_running = |check: &&Rc<RunningCheck>| check.outcome.borrow().is_none();
-    if core
-        .tier
-        .checks
-        .with(|checks| checks.values().filter(is_running).count())
-        >= RUNNING_CHECKS_MAX
-    {
+    let running_count = core.tier.checks.with(|checks| {
+        checks
+            .values()
+            .filter(|check| check.outcome.borrow().is_none())
+            .count()
+    });
+    if running_count >= RUNNING_CHECKS_MAX {
         let message =
             "too many checks of the bucket are running: repeat this one when they have ended";
         return Err(TierCommandError::Refused(message.into()));
@@ -110,6 +111,7 @@ fn start_check(
             let on_progress = |end| check.checked_end.set(end);
             let outcome = run_check(&core, group, view.prefix, action, &on_progress).await;
             check.outcome.replace(Some(outcome));
+            // Keep the outcome for the client until its polls end.
             std::future::pending().await
         };
         let abandoned = async {
@@ -132,35 +134,33 @@ async fn run_check(
     action: TierCheckAction,
     on_progress: &dyn Fn(Offset),
 ) -> Result<TierCheckOutcome, TierCommandError> {
-    Ok(match action {
-        TierCheckAction::Verify(depth) => describe_audit(
-            prefix,
-            audit_partition(core, group, depth, on_progress).await?,
-        ),
+    match action {
+        TierCheckAction::Verify(depth) => {
+            let report = audit_partition(core, group, depth, on_progress).await?;
+            Ok(describe_audit(prefix, report))
+        }
         TierCheckAction::VerifyCopy(location, depth) => {
             let copy = core.tier.open_bucket(&location);
-            describe_audit(
-                prefix,
-                audit_copy(core, group, copy, depth, on_progress).await?,
-            )
+            let report = audit_copy(core, group, copy, depth, on_progress).await?;
+            Ok(describe_audit(prefix, report))
         }
         TierCheckAction::PreviewGiveUp(offsets) => {
             let (_, plan) = plan_patches(core, group, offsets, on_progress).await?;
-            describe_plan(prefix, plan)
+            Ok(describe_plan(prefix, plan))
         }
         TierCheckAction::GiveUp(offsets) => {
             let (view, mut plan) = plan_patches(core, group, offsets, on_progress).await?;
             apply_plan(core, group, &view, &mut plan).await?;
-            describe_plan(prefix, plan)
+            Ok(describe_plan(prefix, plan))
         }
-    })
+    }
 }
 
 fn describe_audit(prefix: PartitionPrefix, report: AuditReport) -> TierCheckOutcome {
-    let leftovers = report.unnamed.keys().take(LEFTOVER_KEYS_MAX);
-    let rebuilt = report.recovered_indexes.iter();
-    let mut notes =
-        Vec::from_iter(rebuilt.map(|(index, _)| format!("rebuilt the lost index {}", index.key())));
+    let mut notes = Vec::new();
+    for (index, _) in &report.recovered_indexes {
+        notes.push(format!("rebuilt the lost index {}", index.key()));
+    }
     if report.has_withheld_objects {
         notes.push(
             "unused objects are listed only once 'corelog tier status' shows the leader as owner"
@@ -168,6 +168,7 @@ fn describe_audit(prefix: PartitionPrefix, report: AuditReport) -> TierCheckOutc
         );
     }
 
+    let leftovers = report.unnamed.keys().take(LEFTOVER_KEYS_MAX);
     TierCheckOutcome {
         object_count: report.object_count,
         object_bytes: report.object_bytes,

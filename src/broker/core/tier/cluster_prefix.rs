@@ -36,7 +36,7 @@ impl<'a> ClusterPrefix<'a> {
     /// Begins an operation on the cluster's location. Fails if there is none.
     pub(super) fn current(core: &'a Rc<Core>) -> PrefixResult<Self> {
         let recorded_location = recorded_location(core);
-        let Some((bucket, location)) = core.bucket().zip(recorded_location.clone()) else {
+        let (Some(bucket), Some(location)) = (core.bucket(), recorded_location.clone()) else {
             let message = "this cluster has no bucket: run `corelog tier init` first";
             return Err(TierCommandError::Refused(message.into()));
         };
@@ -79,12 +79,12 @@ impl<'a> ClusterPrefix<'a> {
     /// Waits for a permit, after which this node has all metadata from before the call.
     pub(super) async fn confirm_metadata(&self) -> PrefixResult<()> {
         Box::pin(wait_for_permit(self.core)).await?;
-        if recorded_location(self.core) == self.recorded_location {
-            return Ok(());
+
+        if recorded_location(self.core) != self.recorded_location {
+            let message = "the cluster's bucket has just changed";
+            return Err(TierCommandError::Refused(message.into()));
         }
-        Err(TierCommandError::Refused(
-            "the cluster's bucket has just changed".into(),
-        ))
+        Ok(())
     }
 
     /// Commits a change through the controller.
@@ -144,10 +144,9 @@ impl<'a> ClusterPrefix<'a> {
 
     /// Stores a committed token in the bucket.
     pub(super) async fn store_token(&self, token: OwnerToken) -> PrefixResult<()> {
-        Ok(with_retries(self.core, || {
-            self.bucket.put(&owner_key(token.0), Vec::new())
-        })
-        .await?)
+        let key = owner_key(token.0);
+        with_retries(self.core, || self.bucket.put(&key, Vec::new())).await?;
+        Ok(())
     }
 
     pub(super) async fn delete_tokens(&self, tokens: &[OwnerToken]) -> PrefixResult<()> {

@@ -107,13 +107,15 @@ impl Core {
         self.view(|view| {
             let location = view.image.tier_location()?;
             self.tier.opened.with(|opened| {
+                // A handle for an earlier location must not be used again.
                 opened.take_if(|(current, _)| current != location);
-                let open = || {
+
+                let (_, bucket) = opened.get_or_insert_with(|| {
                     let failures = (self.tier.failures.clone(), self.rt.clone());
                     let bucket = self.tier.connector.open(location);
                     (location.clone(), self.tier.metered(bucket, Some(failures)))
-                };
-                Some(Rc::clone(&opened.get_or_insert_with(open).1))
+                });
+                Some(Rc::clone(bucket))
             })
         })
     }

@@ -77,6 +77,7 @@ async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResul
         if is_due || directories.deleted.contains(&topic) {
             match empty_directory(&prefix, topic).await {
                 Ok(false) => {}
+                // The directory had objects, so its time of being empty starts again.
                 Ok(true) => continue,
                 // An object that the store refuses to delete must not keep those of other topics.
                 Err(error) => {
@@ -100,22 +101,20 @@ async fn run_round(core: &Rc<Core>, empty_since: &mut EmptySince) -> PrefixResul
 async fn list_unused_directories(prefix: &ClusterPrefix<'_>) -> PrefixResult<UnusedDirectories> {
     let mut unused = UnusedDirectories::default();
     let mut listing = prefix.list("", ListDepth::Children);
-    let is_deleted = |topic: &TopicId| {
-        prefix
-            .core
-            .view(|view| view.image.is_deleted_tiered_topic(*topic))
-    };
+    let core = prefix.core;
+
     while let Some(page) = listing.next_page().await? {
         for directory in page.directories {
-            unused
-                .deleted
-                .extend(parse_topic_directory(&directory).filter(is_deleted));
-            if unused.unknown.len() < UNKNOWN_PREFIXES_MAX
-                && is_of_unknown_topic(prefix.core, &directory)
+            if let Some(topic) = parse_topic_directory(&directory)
+                && core.view(|view| view.image.is_deleted_tiered_topic(topic))
+            {
+                unused.deleted.insert(topic);
+            }
+            if unused.unknown.len() < UNKNOWN_PREFIXES_MAX && is_of_unknown_topic(core, &directory)
             {
                 unused.unknown.push(directory);
             }
-            prefix.core.rt.yield_now().await;
+            core.rt.yield_now().await;
         }
     }
 
@@ -146,12 +145,13 @@ async fn confirm_unknown(
 /// Returns whether a directory belongs to a topic that the metadata doesn't name. One whose name is
 /// no topic id is not this cluster's concern: it may be the prefix of another cluster.
 fn is_of_unknown_topic(core: &Core, directory: &str) -> bool {
-    let is_unknown = |topic| {
-        core.view(|view| {
-            view.image.topic(topic).is_none() && !view.image.is_deleted_tiered_topic(topic)
-        })
+    let Some(topic) = parse_topic_directory(directory) else {
+        return false;
     };
-    parse_topic_directory(directory).is_some_and(is_unknown)
+
+    core.view(|view| {
+        view.image.topic(topic).is_none() && !view.image.is_deleted_tiered_topic(topic)
+    })
 }
 
 /// Deletes a topic's objects as long as this node may, and returns whether there were any. Keys

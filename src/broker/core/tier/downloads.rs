@@ -41,18 +41,17 @@ pub(super) async fn run(core: Rc<Core>) {
     }
 }
 
-fn with_cache<O>(core: &Core, visit: impl FnOnce(&mut TierCache) -> O) -> O {
-    core.shard.with(|shard| visit(shard.tier_cache()))
+fn with_cache<O>(core: &Core, step: impl FnOnce(&mut TierCache) -> O) -> O {
+    core.shard.with(|shard| step(shard.tier_cache()))
 }
 
 /// Finds the object of a download, waits for memory, and puts the verified batches into the cache.
 async fn run_download(core: Rc<Core>, download: Download) {
     let finish = |end, outcome| {
         core.run(|shard, effects| {
-            if shard
-                .tier_cache()
-                .finish(download, end, outcome, core.rt.now())
-            {
+            let cache = shard.tier_cache();
+            let is_awaited = cache.finish(download, end, outcome, core.rt.now());
+            if is_awaited {
                 shard.end_watches(download.source.group, effects);
             }
         });
@@ -103,15 +102,13 @@ async fn download_blocks(
     offsets: Range<Offset>,
 ) -> (Offset, Result<DownloadedRange>) {
     let mut range = DownloadedRange::new(&footer.aborted, &offsets);
-    let Some((first, last)) = blocks.first().zip(blocks.last()) else {
+    let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
         return (offsets.end, Ok(range));
     };
 
-    throttle_download(core, last.positions().end - first.position).await;
-    let bytes = match reader
-        .download(row, first.position..last.positions().end)
-        .await
-    {
+    let positions = first.position..last.positions().end;
+    throttle_download(core, positions.end - positions.start).await;
+    let bytes = match reader.download(row, positions).await {
         Ok(bytes) => bytes,
         Err(error) => return (offsets.end, Err(error)),
     };
@@ -121,13 +118,12 @@ async fn download_blocks(
             core.rt.yield_now().await;
         }
         match footer.verify_block(block, first.position, &bytes) {
-            Ok(place) => range.push_block(bytes.slice(place), offsets.end),
+            Ok(positions) => range.push_block(bytes.slice(positions), offsets.end),
+            // The blocks before a corrupt one are still served.
             Err(_) if block != first => return (block.start, Ok(range)),
             Err(error) => {
-                return (
-                    block.end,
-                    Err(reader.report(block.start..block.end, &error)),
-                );
+                let reported = reader.report(block.start..block.end, &error);
+                return (block.end, Err(reported));
             }
         }
     }

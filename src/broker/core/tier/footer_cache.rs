@@ -73,10 +73,9 @@ impl CachedFooters {
             && (self.bytes > bytes_max || now >= arrived_at + LIFETIME)
         {
             self.arrivals.pop_front();
-            self.bytes -= self
-                .ready
-                .remove(&id)
-                .map_or(0, |footer| footer.memory_bytes());
+            if let Some(footer) = self.ready.remove(&id) {
+                self.bytes -= footer.memory_bytes();
+            }
         }
     }
 }
@@ -143,6 +142,7 @@ async fn download_footer(core: Rc<Core>, id: ObjectId) {
     });
 
     for reader in readers.into_iter().flatten() {
+        // The send fails if the reader has stopped waiting.
         drop(reader.send(outcome.clone()));
     }
 }

@@ -72,15 +72,19 @@ async fn read_local_start(
         bytes_max: 1,
         at_least_one: true,
     };
-    let batches = UploadReader::new(&core.log, group).read(plan).await;
-    let batches = batches.map_err(|error| crate::Error::Storage(error.to_string()))?;
+    let batches = UploadReader::new(&core.log, group)
+        .read(plan)
+        .await
+        .map_err(|error| crate::Error::Storage(error.to_string()))?;
 
-    let first = batches
-        .first()
-        .and_then(|batch| BatchHeader::parse(batch).ok());
-    let batch_start = first
-        .filter(|first| !first.is_filler())
-        .map_or(offset, |first| first.base_offset);
+    let batch_start = if let Some(first) = batches.first()
+        && let Ok(header) = BatchHeader::parse(first)
+        && !header.is_filler()
+    {
+        header.base_offset
+    } else {
+        offset
+    };
     Ok(LocalStart {
         offset,
         batch_start,
@@ -101,18 +105,25 @@ pub(super) async fn apply_plan(
     for (builder, aborted) in plan.patches.drain(..) {
         let patch = with_leader(core, group, |leader| {
             leader.finish_patch(view, builder, aborted)
-        });
-        let patch = patch.flatten().ok_or_else(outdated)?;
+        })
+        .flatten()
+        .ok_or_else(outdated)?;
 
         bucket
             .put(&view.prefix.key(patch.row.name), patch.parts)
             .await?;
+        // Read the patch back before the state names it.
         read_footer(&bucket, view.prefix, patch.row.name).await?;
         rows.push(patch.row);
     }
 
-    let commit = || with_leader(core, group, |leader| leader.commit_patches(view, &rows));
-    while !commit().flatten().ok_or_else(outdated)? {
+    loop {
+        let is_committed = with_leader(core, group, |leader| leader.commit_patches(view, &rows))
+            .flatten()
+            .ok_or_else(outdated)?;
+        if is_committed {
+            break;
+        }
         core.rt.sleep(poll_interval(core) / 10).await;
     }
 

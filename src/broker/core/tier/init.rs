@@ -68,11 +68,9 @@ async fn require_unused(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
         // Consoles create a folder as an empty object.
         None => !(["", OWNER_DIRECTORY].contains(&key) || key.starts_with(PROBE_KEY)),
     };
-    match prefix
-        .list("", ListDepth::Recursive)
-        .find_key(is_foreign)
-        .await?
-    {
+
+    let listing = prefix.list("", ListDepth::Recursive);
+    match listing.find_key(is_foreign).await? {
         None => Ok(()),
         Some(key) => Err(TierCommandError::Refused(format!(
             "{} is in use, because it has the object {key:?}: name an empty prefix. \
@@ -104,11 +102,8 @@ async fn require_own_token(
     recorded: &BucketLocation,
 ) -> PrefixResult<()> {
     let stored = prefix.stored_tokens().await?;
-    if prefix
-        .own_tokens()
-        .iter()
-        .any(|token| stored.contains(token))
-    {
+    let own = prefix.own_tokens();
+    if own.iter().any(|token| stored.contains(token)) {
         return Ok(());
     }
 

@@ -41,6 +41,23 @@ struct GroupQueue {
     members: BTreeSet<GroupId>,
 }
 
+impl GroupQueue {
+    /// Adds `group` at the end. Returns `false` if it is queued already.
+    fn push(&mut self, group: GroupId) -> bool {
+        let is_new = self.members.insert(group);
+        if is_new {
+            self.order.push_back(group);
+        }
+        is_new
+    }
+
+    fn pop(&mut self) -> Option<GroupId> {
+        let group = self.order.pop_front()?;
+        self.members.remove(&group);
+        Some(group)
+    }
+}
+
 impl ChoreQueues {
     pub(super) fn new() -> Self {
         Self {
@@ -52,8 +69,7 @@ impl ChoreQueues {
 
     fn push(&self, chore: Chore, group: GroupId) {
         let (queue, pushed) = &self.queues[chore as usize];
-        if queue.with(|queue| queue.members.insert(group)) {
-            queue.with(|queue| queue.order.push_back(group));
+        if queue.with(|queue| queue.push(group)) {
             pushed.notify();
         }
     }
@@ -64,11 +80,12 @@ pub(super) async fn next_leader(core: &Rc<Core>, chore: Chore) -> GroupId {
     let (queue, pushed) = &core.tier.chores.queues[chore as usize];
     loop {
         core.rt.yield_now().await;
-        let Some(group) = queue.with(|queue| queue.members.take(&queue.order.pop_front()?)) else {
+        let Some(group) = queue.with(GroupQueue::pop) else {
             pushed.notified().await;
             continue;
         };
 
+        // The leadership or the need may have ended while the partition was queued.
         if with_leader(core, group, |leader| leader.is_due(chore)) == Some(true) {
             return group;
         }
@@ -90,8 +107,11 @@ pub(super) fn with_leader<O>(
 
 /// Lets a leader propose its stored objects, and queues it for the chores that are due.
 pub(super) fn poll_leader(core: &Rc<Core>, group: GroupId) {
-    let due = with_leader(core, group, |leader| leader.poll());
-    for chore in due.into_iter().flatten().flatten() {
+    let Some(due) = with_leader(core, group, |leader| leader.poll()) else {
+        return;
+    };
+
+    for chore in due.into_iter().flatten() {
         core.tier.chores.push(chore, group);
     }
 }

@@ -10,14 +10,20 @@ use crate::core::core::Core;
 
 /// Returns whether the bucket has the last record of a log that ends at `end`, in the same term.
 pub(in crate::core) async fn has_uploaded(core: &Rc<Core>, group: GroupId, end: LogEnd) -> bool {
+    // Term 0 means that the term is unknown, so no object can confirm it.
+    if end.term == Term(0) {
+        return false;
+    }
+
     let last = end.offset.plus(-1);
-    let Some(reader) = ObjectReader::new(core, group).filter(|_| end.term != Term(0)) else {
+    let Some(reader) = ObjectReader::new(core, group) else {
         return false;
     };
-    let epoch = reader
-        .locate(last)
-        .await
-        .ok()
-        .and_then(|(_, footer)| footer.epoch_at(last));
-    epoch.is_some_and(|epoch| u64::try_from(epoch.0) == Ok(end.term.0))
+    let Ok((_, footer)) = reader.locate(last).await else {
+        return false;
+    };
+
+    footer
+        .epoch_at(last)
+        .is_some_and(|epoch| u64::try_from(epoch.0) == Ok(end.term.0))
 }

@@ -60,16 +60,19 @@ impl DropRequests {
             }
 
             let end = listed.segment.end;
-            let unchanged = earlier
-                .get(&listed.group)
-                .filter(|old| old.oldest_end == end);
+            let since = match earlier.get(&listed.group) {
+                Some(old) if old.oldest_end == end => old.since,
+                _ => now,
+            };
             let requested = self.0.entry(listed.group).or_insert(RequestedRecords {
                 end,
                 oldest_end: end,
-                since: unchanged.map_or(now, |old| old.since),
+                since,
             });
             requested.end = requested.end.max(end);
 
+            // A segment that stays too long counts no bytes, so further ones are chosen in
+            // addition.
             if now.since(requested.since) < DROP_WAIT_MAX {
                 expected_bytes += listed.segment.bytes;
             }
@@ -80,18 +83,20 @@ impl DropRequests {
     fn by_recipient(&self, view: &View<'_>) -> BTreeMap<(NodeId, CoreId), DropEnds> {
         let mut requests: BTreeMap<_, DropEnds> = BTreeMap::new();
         for (&group, requested) in &self.0 {
-            let leader = view
-                .leadership(group)
-                .leader
-                .and_then(|id| view.image.node(id));
-            let remote = leader
-                .filter(|node| node.id != view.node && node.cores > 0)
-                .map(|node| (node.id, node.cores));
-
-            for (node, cores) in remote.into_iter().chain([(view.node, view.cores)]) {
-                let ends = requests.entry((node, core_of(group, cores))).or_default();
+            let mut add_request = |node, core_count| {
+                let recipient = (node, core_of(group, core_count));
+                let ends = requests.entry(recipient).or_default();
                 ends.push((group, requested.end));
+            };
+
+            if let Some(leader) = view.leadership(group).leader
+                && leader != view.node
+                && let Some(registered) = view.image.node(leader)
+                && registered.cores > 0
+            {
+                add_request(leader, registered.cores);
             }
+            add_request(view.node, view.cores);
         }
         requests
     }
@@ -141,10 +146,8 @@ async fn collect_reports(core: &Rc<Core>, prefix_use: PrefixUse, bytes: u64) -> 
 
 /// Returns a core's reply, or an empty report if it doesn't respond.
 async fn call_core(core: &Rc<Core>, core_id: CoreId, request: LowDiskRequest) -> SpaceReport {
-    match core
-        .call(core_id, ShardRequest::LowDisk(request), ROUND_INTERVAL)
-        .await
-    {
+    let request = ShardRequest::LowDisk(request);
+    match core.call(core_id, request, ROUND_INTERVAL).await {
         Ok(ShardReply::LowDisk(report)) => *report,
         _ => SpaceReport::default(),
     }

@@ -96,11 +96,10 @@ impl ObjectReader {
         let key = self.prefix.key(row.name);
         let range = ByteRange::Positions(positions.clone());
 
-        match read_with_retries(&self.core, async |bucket| {
+        let read = read_with_retries(&self.core, async |bucket| {
             bucket.get(&key, range.clone()).await
-        })
-        .await
-        {
+        });
+        match read.await {
             Ok(part) => Ok(part.bytes),
             Err(error) => {
                 let reported = self.report(row.start..row.end, &error);
@@ -119,10 +118,8 @@ impl ObjectReader {
             replica.is_some_and(|replica| replica.partition().topic_start() < offsets.end)
         });
 
-        self.core
-            .tier
-            .failed_reads
-            .record(self.group, offsets.start, error);
+        let failed_reads = &self.core.tier.failed_reads;
+        failed_reads.record(self.group, offsets.start, error);
         if !is_needed || !error.is_object_lost() {
             return Error::OffsetNotAvailable;
         }
@@ -142,15 +139,16 @@ impl ObjectReader {
             // The records were deleted after the request. Its repetition is out of range.
             return Err(Error::OffsetNotAvailable);
         }
-        row_at(rows, offset).copied().ok_or_else(|| {
-            let (before, after) = rows.split_at(rows.partition_point(|row| row.end <= offset));
-            let start = before.last().map_or(expected.start, |row| row.end);
-            let end = after.first().map_or(expected.end, |row| row.start);
-            let message = format!("no object is recorded for offsets {start} to {}", end.0 - 1);
-            self.report(
-                start..end,
-                &corelog_tier::Error::new(ErrorKind::Missing, message),
-            )
-        })
+        if let Some(row) = row_at(rows, offset) {
+            return Ok(*row);
+        }
+
+        // The rows have a gap. No read may skip it, so report all its offsets as lost.
+        let (before, after) = rows.split_at(rows.partition_point(|row| row.end <= offset));
+        let start = before.last().map_or(expected.start, |row| row.end);
+        let end = after.first().map_or(expected.end, |row| row.start);
+        let message = format!("no object is recorded for offsets {start} to {}", end.0 - 1);
+        let error = corelog_tier::Error::new(ErrorKind::Missing, message);
+        Err(self.report(start..end, &error))
     }
 }

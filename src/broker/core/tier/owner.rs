@@ -22,15 +22,28 @@ const STATUS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Returns whether objects that were listed in `bucket` before this call may be deleted: the node's
 /// probation is over, and a new check of the tokens passes. Any core may call it.
 pub(crate) async fn may_delete_objects(core: &Rc<Core>, bucket: &Rc<dyn Bucket>) -> bool {
-    is_probation_over(core).await
-        && exchange_ownership(core, Some(check_tokens(core).await)).await
-        // The ownership is that of the current location, which must be the listed one.
-        && core.bucket().is_some_and(|current| Rc::ptr_eq(&current, bucket))
+    if !is_probation_over(core).await {
+        return false;
+    }
+
+    let check = check_tokens(core).await;
+    let is_owner = exchange_ownership(core, Some(check)).await;
+    if !is_owner {
+        return false;
+    }
+
+    // The ownership is that of the current location, which must be the listed one.
+    core.bucket()
+        .is_some_and(|current| Rc::ptr_eq(&current, bucket))
 }
 
 /// Returns whether [`may_delete_objects`] can succeed, without a request to the bucket.
 pub(crate) async fn is_probation_over(core: &Rc<Core>) -> bool {
-    !core.tier.options.is_read_only && exchange_ownership(core, None).await
+    if core.tier.options.is_read_only {
+        return false;
+    }
+
+    exchange_ownership(core, None).await
 }
 
 /// Returns whether the node's last check of the tokens has failed, or none has ended yet.
@@ -86,9 +99,10 @@ pub(super) async fn check_tokens_loop(core: Rc<Core>) {
 pub(super) async fn renew_token_loop(core: Rc<Core>) {
     loop {
         let epoch = controller_epoch(&core);
-        let outcome = match epoch {
-            Some(_) if !core.tier.options.is_read_only => renew_token(&core).await,
-            _ => Ok(()),
+        let outcome = if epoch.is_some() && !core.tier.options.is_read_only {
+            renew_token(&core).await
+        } else {
+            Ok(())
         };
 
         let error = outcome
@@ -105,8 +119,11 @@ pub(super) async fn renew_token_loop(core: Rc<Core>) {
 /// Returns the epoch in which this core runs the active controller, if it does.
 pub(super) fn controller_epoch(core: &Core) -> Option<LeaderEpoch> {
     core.view(|view| {
-        view.leads_metadata()
-            .then(|| view.leadership(GroupId::METADATA).epoch)
+        if view.leads_metadata() {
+            Some(view.leadership(GroupId::METADATA).epoch)
+        } else {
+            None
+        }
     })
 }
 
@@ -114,9 +131,8 @@ pub(super) fn controller_epoch(core: &Core) -> Option<LeaderEpoch> {
 pub(super) async fn wait_for_next_round(core: &Core, epoch: Option<LeaderEpoch>) {
     let deadline = core.rt.now() + core.tier.options.owner_interval();
     while core.rt.now() < deadline && controller_epoch(core) == epoch {
-        core.rt
-            .sleep(deadline.since(core.rt.now()).min(CONTROLLER_POLL_INTERVAL))
-            .await;
+        let time_left = deadline.since(core.rt.now());
+        core.rt.sleep(time_left.min(CONTROLLER_POLL_INTERVAL)).await;
     }
 }
 
@@ -138,7 +154,8 @@ async fn renew_token(core: &Rc<Core>) -> PrefixResult<()> {
         prefix.delete_tokens(&stored).await?;
     }
 
-    prefix.store_token(prefix.commit_new_token().await?).await
+    let token = prefix.commit_new_token().await?;
+    prefix.store_token(token).await
 }
 
 /// Compares the bucket's tokens with those in the confirmed metadata.

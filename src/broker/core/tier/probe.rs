@@ -27,19 +27,15 @@ const PROBE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Tests a location, and ends while the client still waits for the outcome.
 pub(super) async fn probe(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
-    let outcome = timeout(
-        &prefix.core.rt,
-        PROBE_TIME_MAX,
-        Box::pin(send_probes(prefix)),
-    )
-    .await;
-    outcome.map_err(|_| {
-        TierCommandError::Refused(format!(
+    let probes = Box::pin(send_probes(prefix));
+    match timeout(&prefix.core.rt, PROBE_TIME_MAX, probes).await {
+        Ok(outcome) => outcome,
+        Err(_) => Err(TierCommandError::Refused(format!(
             "{} is too slow: storing and reading three objects took more than {PROBE_TIME_MAX:?}. \
              Check the store and the network, or lower tier.object_bytes_max",
             prefix.location
-        ))
-    })?
+        ))),
+    }
 }
 
 /// Stores, reads and deletes objects as large as an owner token, an index and a full data object.
@@ -60,6 +56,7 @@ async fn send_probes(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
         };
         object.store().await?;
 
+        // Delete the object even if its verification fails.
         let verified = object.verify().await;
         let deleted = with_retries(core, || bucket.delete(&object.key)).await;
         verified?;
@@ -67,11 +64,10 @@ async fn send_probes(prefix: &ClusterPrefix<'_>) -> PrefixResult<()> {
     }
 
     let key = format!("{PROBE_KEY}-absent");
-    match with_retries(core, || {
+    let read = with_retries(core, || {
         bucket.get(&key, ByteRange::Suffix(FOOTER_READ_BYTES))
-    })
-    .await
-    {
+    });
+    match read.await {
         Err(error) if error.kind == ErrorKind::Missing => Ok(()),
         Err(mut error) => {
             error
@@ -134,9 +130,11 @@ impl ProbeObject<'_> {
         ] {
             let part = with_retries(core, || bucket.get(&self.key, range.clone())).await?;
 
-            let mut expected = self.content(positions).into_iter();
-            let rest =
-                expected.try_fold(&part.bytes[..], |rest, piece| rest.strip_prefix(&piece[..]));
+            // Strip the expected pieces from the received bytes, of which none may remain.
+            let rest = self
+                .content(positions)
+                .iter()
+                .try_fold(&part.bytes[..], |rest, piece| rest.strip_prefix(&piece[..]));
             if part.object_bytes != self.bytes || rest != Some(&[]) {
                 return Err(TierCommandError::Refused(format!(
                     "{location} returns wrong bytes for a part of an object: use a store that \

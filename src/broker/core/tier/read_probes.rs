@@ -126,11 +126,10 @@ impl FailedReads {
 /// Probes the suspected partitions of this core in rounds, for ever.
 pub(super) async fn run(core: Rc<Core>) {
     let failed = &core.tier.failed_reads;
-    let interval = core.tier.options.commit_interval();
+    let commit_interval = core.tier.options.commit_interval();
+    let interval = commit_interval.clamp(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX);
     loop {
-        core.rt
-            .sleep(interval.clamp(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX))
-            .await;
+        core.rt.sleep(interval).await;
 
         // An outage costs few requests per round, and its end clears all partitions in one round.
         for groups in failed.suspects().chunks(CONCURRENT_PROBES_MAX) {
@@ -141,12 +140,14 @@ pub(super) async fn run(core: Rc<Core>) {
         }
 
         if core.tier.recent_error(core.rt.now()).is_some() || has_failed_check(&core).await {
-            let unsuspected = core.view(|view| {
-                let groups = view.replicas.keys().copied();
-                let groups = groups.filter(|group| {
-                    serves_from_bucket(view, *group) && failed.get(*group).is_none()
-                });
-                Vec::from_iter(groups.take(CONCURRENT_PROBES_MAX))
+            let unsuspected: Vec<GroupId> = core.view(|view| {
+                view.replicas
+                    .keys()
+                    .copied()
+                    .filter(|group| serves_from_bucket(view, *group))
+                    .filter(|group| failed.get(*group).is_none())
+                    .take(CONCURRENT_PROBES_MAX)
+                    .collect()
             });
             join_all(unsuspected.iter().map(|group| probe(&core, *group))).await;
         }
@@ -197,11 +198,15 @@ async fn probe(core: &Rc<Core>, group: GroupId) {
     let failure = find_failure(core, group, offset).await;
 
     core.tier.failed_reads.0.with(|reads| {
-        let Some((failure, read)) = failure.zip(reads.get_mut(&group)) else {
+        let (Some(failure), Some(read)) = (failure, reads.get_mut(&group)) else {
             reads.remove(&group);
             return;
         };
-        if read.last_probe.replace((core.rt.now(), failure)).is_some() {
+
+        // Only two failed probes in a row count as a problem.
+        let has_failed_before = read.last_probe.is_some();
+        read.last_probe = Some((core.rt.now(), failure));
+        if has_failed_before {
             let error = read.error.clone();
             read.unreadable = Some(UnreadableRecords {
                 error,
@@ -232,8 +237,12 @@ async fn find_failure(core: &Rc<Core>, group: GroupId, offset: Offset) -> Option
             Err(error) => break error,
         }
     };
-    (error == Error::OffsetNotAvailable)
-        .then(|| ProbeFailure::SmallRead(reader.prefix.key(row.name)))
+
+    match error {
+        Error::OffsetNotAvailable => Some(ProbeFailure::SmallRead(reader.prefix.key(row.name))),
+        // A lost object has its own report.
+        _ => None,
+    }
 }
 
 /// Repeats a partition's failed download, if it has one.
@@ -257,8 +266,10 @@ async fn repeat_download(
 
     let memory = &core.tier.search_memory;
     let _memory = memory.take(memory.total().min(bytes)).await;
-    let error = reader.download(row, positions).await.err()?;
-    (error == Error::OffsetNotAvailable).then_some(ProbeFailure::Download)
+    match reader.download(row, positions).await {
+        Err(Error::OffsetNotAvailable) => Some(ProbeFailure::Download),
+        _ => None,
+    }
 }
 
 /// Returns a node that could take over the partition, and can read the object with this key.
@@ -280,8 +291,10 @@ async fn find_other_reader(core: &Core, group: GroupId, key: &str) -> Option<Nod
         ))
     })?;
 
-    let request = || PeerRequest::ProbeObject(key.to_owned());
-    let replies = call_all(core, targets, PEER_WAIT_MAX, request).await;
+    let replies = call_all(core, targets, PEER_WAIT_MAX, || {
+        PeerRequest::ProbeObject(key.to_owned())
+    })
+    .await;
     replies
         .into_iter()
         .find_map(|((node, _), reply)| match reply? {

@@ -27,15 +27,20 @@ impl RecentFailures {
         error: Option<&Error>,
         now: Monotonic,
     ) {
-        let failure = error.filter(|error| !error.is_object_lost());
-        self.0[kind as usize] = failure.map(|error| (now, error.clone()));
+        self.0[kind as usize] = match error {
+            Some(error) if !error.is_object_lost() => Some((now, error.clone())),
+            _ => None,
+        };
     }
 
     /// Returns an error that is at most `age_max` old. An older one would stay for ever on a core
     /// that sends no further request.
     pub(super) fn find(&self, now: Monotonic, age_max: Duration) -> Option<&Error> {
-        let mut failures = self.0.iter().flatten();
-        failures.find_map(|(at, error)| (now.since(*at) <= age_max).then_some(error))
+        self.0
+            .iter()
+            .flatten()
+            .find(|(failed_at, _)| now.since(*failed_at) <= age_max)
+            .map(|(_, error)| error)
     }
 }
 

@@ -47,8 +47,12 @@ impl<'a> BucketListing<'a> {
         };
 
         let page = list_page(self.core, self.bucket, request.clone()).await?;
-        request.continuation.clone_from(&page.continuation);
-        self.next_request = page.continuation.is_some().then_some(request);
+        if page.continuation.is_some() {
+            request.continuation.clone_from(&page.continuation);
+            self.next_request = Some(request);
+        } else {
+            self.next_request = None;
+        }
         Ok(Some(page))
     }
 
@@ -76,11 +80,9 @@ pub(super) async fn list_partition(
     let mut listing = PartitionListing::new();
     while let Some(page) = pages.next_page().await? {
         for object in page.objects {
-            listing.extend(
-                prefix
-                    .parse_key(&object.key)
-                    .map(|name| (name, object.bytes)),
-            );
+            if let Some(name) = prefix.parse_key(&object.key) {
+                listing.insert(name, object.bytes);
+            }
             core.rt.yield_now().await;
         }
     }

@@ -34,9 +34,11 @@ pub(super) async fn retention_read_loop(core: Rc<Core>) {
 
         let now = core.rt.now();
         let groups: Vec<GroupId> = core.view(|view| {
-            let replicas = view.replicas.iter();
-            let waiting = replicas.filter(|(_, replica)| replica.needs_retention_reads(now));
-            waiting.map(|(group, _)| *group).collect()
+            view.replicas
+                .iter()
+                .filter(|(_, replica)| replica.needs_retention_reads(now))
+                .map(|(group, _)| *group)
+                .collect()
         });
 
         for group in groups {
@@ -74,8 +76,10 @@ async fn read_for_partition(core: &Rc<Core>, group: GroupId) {
     let mut outcome = RetentionReadOutcome::default();
     if let Some(row) = index {
         let read = read_index(&*bucket, prefix, row.name).await;
-        outcome.index =
-            Some(read.inspect_err(|error| report_if_lost(core, group, row.start..row.end, error)));
+        if let Err(error) = &read {
+            report_if_lost(core, group, row.start..row.end, error);
+        }
+        outcome.index = Some(read);
     }
 
     if let Some(walk) = footers {
@@ -114,9 +118,9 @@ async fn verify_footers(
             None => break,
         };
 
-        let footer = read_footer(bucket, prefix, row.name).await;
-        let footer =
-            footer.inspect_err(|error| report_if_lost(core, group, row.start..row.end, error))?;
+        let footer = read_footer(bucket, prefix, row.name)
+            .await
+            .inspect_err(|error| report_if_lost(core, group, row.start..row.end, error))?;
         if footer.format == FooterFormat::Unchecked {
             verify_blocks(core, group, bucket, &row, &footer).await?;
         }
@@ -145,10 +149,16 @@ async fn verify_blocks(
     let mut first_loss = None;
     footer
         .read_blocks(bucket, &local, |block| {
-            first_loss = first_loss.take().or(block.err())
+            if first_loss.is_none() {
+                first_loss = block.err();
+            }
         })
         .await?;
-    first_loss.map_or(Ok(()), |lost| Err(lost.error))
+
+    match first_loss {
+        Some(lost) => Err(lost.error),
+        None => Ok(()),
+    }
 }
 
 /// Reports a missing or corrupt object, as far as it had the only copy of retained records.
@@ -158,14 +168,22 @@ fn report_if_lost(
     lost: Range<Offset>,
     error: &corelog_tier::Error,
 ) {
+    if !error.is_object_lost() {
+        return;
+    }
+
     let offsets = core.view(|view| {
         let partition = view.replicas.get(&group)?.partition();
         let remote = lost.start.max(partition.topic_start())..lost.end.min(partition.local_start());
-        let is_given_up =
-            row_at(partition.tier_state()?.findings().patches(), remote.start).is_some();
-        (!is_given_up).then_some(remote)
+        let patches = partition.tier_state()?.findings().patches();
+        let is_given_up = row_at(patches, remote.start).is_some();
+        if remote.is_empty() || is_given_up {
+            return None;
+        }
+        Some(remote)
     });
-    if let Some(offsets) = offsets.filter(|offsets| error.is_object_lost() && !offsets.is_empty()) {
+
+    if let Some(offsets) = offsets {
         report_lost_object(core, group, offsets, error);
     }
 }

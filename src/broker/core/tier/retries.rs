@@ -23,9 +23,15 @@ pub(super) async fn read_with_retries<T>(
 ) -> Result<T> {
     let deadline = core.rt.now() + READ_RETRY_TIME_MAX;
     let may_retry = |error: &Error| !error.is_object_lost() && core.rt.now() < deadline;
-    let no_bucket = || Error::new(ErrorKind::Unavailable, "the metadata names no bucket");
-    let attempt = || async { read(&*core.bucket().ok_or_else(no_bucket)?).await };
-    retry_if(core, may_retry, attempt).await
+
+    retry_if(core, may_retry, || async {
+        let Some(bucket) = core.bucket() else {
+            let message = "the metadata names no bucket";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        };
+        read(&*bucket).await
+    })
+    .await
 }
 
 /// Makes up to three attempts.

@@ -37,7 +37,9 @@ pub(crate) async fn collect_status(core: &Core) -> TierStatus {
         };
         let partition =
             core.view(|view| partition_status(view, &core.log, options, group, failures));
-        status.partitions.extend(partition);
+        if let Some(partition) = partition {
+            status.partitions.push(partition);
+        }
         slices.step(&core.rt, 1).await;
     }
     status

@@ -55,7 +55,11 @@ async fn sweep_partition(core: &Rc<Core>, group: GroupId) -> Option<DeletableObj
         }
 
         // A topic that is no longer tiered may commit its start before a flush.
-        let is_permitted = core.log.flush().await && may_delete_objects(core, &bucket).await;
+        if !core.log.flush().await {
+            return None;
+        }
+        let is_permitted = may_delete_objects(core, &bucket).await;
+        // The leader may have changed during these awaits.
         if !is_permitted || current_bounds()?.epoch != bounds.epoch {
             return None;
         }

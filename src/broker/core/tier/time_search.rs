@@ -62,7 +62,11 @@ impl TimeSearch {
     ) -> Option<Self> {
         let reader = ObjectReader::new(core, group)?;
         let offsets = offsets.start.max(reader.offsets.start)..offsets.end.min(reader.offsets.end);
-        (!offsets.is_empty()).then(|| Self {
+        if offsets.is_empty() {
+            return None;
+        }
+
+        Some(Self {
             core: Rc::clone(core),
             reader,
             time,
@@ -86,17 +90,20 @@ impl TimeSearch {
         let local_rank = self.rank(local.timestamp, local.offset);
 
         let best = loop {
-            let next = self.candidates.pop_last();
-            match next.filter(|(rank, _)| Some(*rank) >= local_rank) {
-                None => break local,
-                Some((_, Candidate::Record(record))) => break record,
-                Some((_, Candidate::Row(row))) => self.open_row(row).await?,
-                Some((_, Candidate::Block(row, footer, block))) => {
+            let Some((rank, candidate)) = self.candidates.pop_last() else {
+                break local;
+            };
+            if local_rank.is_some_and(|local_rank| rank < local_rank) {
+                break local;
+            }
+
+            match candidate {
+                Candidate::Record(record) => break record,
+                Candidate::Row(row) => self.open_row(row).await?,
+                Candidate::Block(row, footer, block) => {
                     self.open_block(row, &footer, block).await?
                 }
-                Some((_, Candidate::Batch(row, epoch, batch))) => {
-                    self.open_batch(row, epoch, &batch)?
-                }
+                Candidate::Batch(row, epoch, batch) => self.open_batch(row, epoch, &batch)?,
             }
         };
 
@@ -111,8 +118,12 @@ impl TimeSearch {
 
     /// Returns the rank of a record, or `None` if its timestamp is too early.
     fn rank(&self, timestamp: TimestampMs, offset: Offset) -> Option<Rank> {
-        let is_match = timestamp >= self.time.unwrap_or(TimestampMs(0));
-        is_match.then_some((self.time.unwrap_or(timestamp), Reverse(offset)))
+        if timestamp < self.time.unwrap_or(TimestampMs(0)) {
+            return None;
+        }
+
+        // All matches of a requested time rank alike by timestamp, so the lowest offset wins.
+        Some((self.time.unwrap_or(timestamp), Reverse(offset)))
     }
 
     /// Returns the searched offsets for which `row` is valid.
@@ -170,17 +181,14 @@ impl TimeSearch {
         let memory = &self.core.tier.search_memory;
         let _memory = memory.take(memory.total().min(block.bytes.into())).await;
         let bytes = self.reader.download(&row, block.positions()).await?;
-        let place = footer.verify_block(&block, block.position, &bytes);
-        let place = place.map_err(|error| self.reader.report(block.start..block.end, &error))?;
+        let positions = footer
+            .verify_block(&block, block.position, &bytes)
+            .map_err(|error| self.reader.report(block.start..block.end, &error))?;
 
-        for (count, (header, batch)) in (1usize..).zip(iter_batches(&bytes[place]).flatten()) {
+        for (count, (header, batch)) in (1usize..).zip(iter_batches(&bytes[positions]).flatten()) {
+            let offsets = header.base_offset..header.next_offset();
             let candidate = Candidate::Batch(row, header.leader_epoch, bytes.slice_ref(batch));
-            self.add(
-                &row,
-                header.base_offset..header.next_offset(),
-                header.max_timestamp,
-                candidate,
-            );
+            self.add(&row, offsets, header.max_timestamp, candidate);
 
             if count.is_multiple_of(BATCHES_PER_TURN) {
                 self.core.rt.yield_now().await;
@@ -198,9 +206,10 @@ impl TimeSearch {
         let mut best = None;
         for record in &read_records(batch, DECOMPRESSED_BYTES_MAX).map_err(undecodable)? {
             let record = record.map_err(undecodable)?;
-            if searched.contains(&record.offset) {
-                let rank = self.rank(record.timestamp, record.offset);
-                best = best.max(rank.zip(Some(record.timestamp)));
+            if searched.contains(&record.offset)
+                && let Some(rank) = self.rank(record.timestamp, record.offset)
+            {
+                best = best.max(Some((rank, record.timestamp)));
             }
         }
 

@@ -70,8 +70,9 @@ async fn read_batches(
 
         for buffer in buffers {
             free_bytes = free_bytes.saturating_sub(buffer.len() as u64);
-            let pushed = builder.push(buffer);
-            pushed.map_err(|error| ReadFailure::Unreadable(error.message))?;
+            builder
+                .push(buffer)
+                .map_err(|error| ReadFailure::Unreadable(error.message))?;
             reader.yield_if_due().await;
         }
     }
@@ -94,10 +95,13 @@ async fn read_aborted(
     let (mut aborted, files) = lists.ok_or(ReadFailure::Outdated)?;
 
     for name in files {
-        let file = core.log.read_spill_file(group, name).await;
-        // A file that is gone covered only deleted or compacted records.
-        if let Some(file) = file.map_err(|error| to_read_failure(&error))? {
-            aborted.extend(AbortedTransaction::decode_overlapping(&file, start, end));
+        match core.log.read_spill_file(group, name).await {
+            Ok(Some(file)) => {
+                aborted.extend(AbortedTransaction::decode_overlapping(&file, start, end))
+            }
+            // A file that is gone covered only deleted or compacted records.
+            Ok(None) => {}
+            Err(error) => return Err(to_read_failure(&error)),
         }
     }
     Ok(aborted)

@@ -63,9 +63,9 @@ impl UploadSpacing {
                 };
                 return;
             }
-            core.rt
-                .sleep(due.since(now).min(PAUSE_CHECK_INTERVAL))
-                .await;
+
+            let time_left = due.since(now);
+            core.rt.sleep(time_left.min(PAUSE_CHECK_INTERVAL)).await;
         }
     }
 }
@@ -111,6 +111,7 @@ async fn upload_data_object(core: &Rc<Core>, group: GroupId) -> Option<()> {
         }
     })??;
 
+    // Queue the leader again now, so that its next object need not wait for this upload.
     mark_busy(core, group);
     poll_leader(core, group);
 
