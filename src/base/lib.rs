@@ -24,6 +24,7 @@ mod random;
 mod spelling;
 mod text;
 mod time;
+mod typed_request;
 mod units;
 
 pub use backoff::JitteredBackoff;
@@ -57,4 +58,5 @@ pub use random::{Random, entropy, fill_with_entropy};
 pub use spelling::nearest_name;
 pub use text::{BYTE_ORDER_MARK, DecodedText, TextDecoder, TextEncoding, TextError};
 pub use time::{Monotonic, TimestampMs};
+pub use typed_request::{RequestEnum, TypedRequest};
 pub use units::{SettingUnit, UnitAmbiguity};

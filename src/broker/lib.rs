@@ -49,6 +49,7 @@ mod util;
 mod view;
 
 pub use api::admin::{AdminReply, AdminRequest, CreatedTopic};
+pub use api::admin_requests;
 pub use api::tier_check::{TierCheck, TierCheckAction, TierCheckOutcome, TierCheckProgress};
 pub use api::tier_command::TierCommandError;
 pub use api::{

@@ -14,6 +14,7 @@
 
 mod api;
 mod coordinator;
+pub mod coordinator_requests;
 mod error;
 mod factory;
 pub mod groups;
@@ -27,6 +28,7 @@ mod testing;
 pub mod transactions;
 
 pub use api::producer::ProducerIdAndEpoch;
+pub use api::{group_requests, txn_requests};
 pub use coordinator::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
     CoordinatorRecord, CoordinatorReply, CoordinatorRequest, CoordinatorToken, ReplayedRecord,

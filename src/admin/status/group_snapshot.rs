@@ -4,11 +4,18 @@
 
 use std::time::Duration;
 
-use corelog_broker::Broker;
-use corelog_coordinator::groups::{
-    GroupReply, GroupRequest, MemberClient, TaskAssignment, TopicPartitions, Topology,
+use corelog_base::TypedRequest;
+use corelog_broker::{Broker, PartitionKey};
+use corelog_coordinator::group_requests::{
+    Describe, DescribeConsumer, DescribeShare, DescribeStreams,
 };
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, Result};
+use corelog_coordinator::groups::{
+    ClassicGroupDescription, ConsumerGroupDescription, GroupRequest, MemberClient,
+    ShareGroupDescription, StreamsGroupDescription, TaskAssignment, TopicPartitions, Topology,
+};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, Result, coordinator_requests,
+};
 use corelog_wire::kafka::internal::ConsumerProtocolAssignment;
 use serde::{Deserialize, Serialize};
 
@@ -82,27 +89,36 @@ pub(super) async fn describe_local_group(
     }
 
     // The group's type is unknown, so try each type until one finds the group.
-    for make_request in [
-        GroupRequest::Describe,
-        GroupRequest::DescribeConsumer,
-        GroupRequest::DescribeShare,
-        GroupRequest::DescribeStreams,
-    ] {
-        let request = CoordinatorRequest::Group(make_request(group_id.to_owned()));
-        match broker
-            .call_coordinator_at(partition, request, COORDINATOR_TIMEOUT)
-            .await
-        {
-            Ok(CoordinatorReply::Group(reply)) => {
-                return Ok(GroupLookupOutcome::Here(GroupSnapshot::from_reply(reply)));
-            }
-            Ok(_) => unreachable!("a group request gets a group reply"),
-            Err(Error::GroupNotFound) => {}
-            Err(error) => return Err(error),
-        }
-    }
+    let id = || group_id.to_owned();
+    let snapshot = if let Some(group) = describe(broker, partition, Describe(id())).await? {
+        GroupSnapshot::of_classic_group(group)
+    } else if let Some(group) = describe(broker, partition, DescribeConsumer(id())).await? {
+        GroupSnapshot::of_consumer_group(group)
+    } else if let Some(group) = describe(broker, partition, DescribeShare(id())).await? {
+        GroupSnapshot::of_share_group(group)
+    } else if let Some(group) = describe(broker, partition, DescribeStreams(id())).await? {
+        GroupSnapshot::of_streams_group(group)
+    } else {
+        return Ok(GroupLookupOutcome::NoSuchGroup);
+    };
 
-    Ok(GroupLookupOutcome::NoSuchGroup)
+    Ok(GroupLookupOutcome::Here(snapshot))
+}
+
+/// Sends a describe request to the coordinator of `partition`. Returns `None` if the coordinator
+/// has no such group of the requested type.
+async fn describe<R: TypedRequest<GroupRequest>>(
+    broker: &Broker,
+    partition: PartitionKey,
+    request: R,
+) -> Result<Option<R::Reply>> {
+    let request = coordinator_requests::Group(request.into_enum());
+    let reply = broker.call_coordinator_at(partition, request, COORDINATOR_TIMEOUT);
+    match reply.await {
+        Ok(reply) => Ok(Some(R::unpack_reply(reply))),
+        Err(Error::GroupNotFound) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 impl MemberSnapshot {
@@ -125,72 +141,70 @@ impl MemberSnapshot {
 }
 
 impl GroupSnapshot {
-    /// Converts the coordinator's reply to any of the four describe requests. Panics on other
-    /// replies.
-    fn from_reply(reply: GroupReply) -> Self {
-        let mut members = Vec::new();
-        let mut begun = Vec::new();
-        let mut add_member = |id, instance_id, client, assigned| {
-            members.push(MemberSnapshot::new(id, instance_id, client, assigned));
-        };
-
-        let (kind, state, assignor) = match reply {
-            GroupReply::Described(group) => {
-                let has_consumer_assignments =
-                    group.protocol_type == "consumer" && !group.protocol.is_empty();
-                for member in group.members {
-                    let assigned =
-                        decode_assignment(&member.assignment).filter(|_| has_consumer_assignments);
-                    add_member(member.id, member.instance, member.client, assigned);
-                }
-                (GroupType::Classic, group.state, Some(group.protocol))
-            }
-            GroupReply::DescribedConsumer(group) => {
-                for member in group.members {
-                    add_member(
-                        member.id,
-                        member.instance,
-                        member.client,
-                        Some(by_topic_name(member.assigned)),
-                    );
-                }
-                (
-                    GroupType::Consumer,
-                    group.state,
-                    Some(group.assignor.to_owned()),
-                )
-            }
-            GroupReply::DescribedShare(group) => {
-                for member in group.members {
-                    add_member(
-                        member.id,
-                        None,
-                        member.client,
-                        Some(by_topic_name(member.assigned)),
-                    );
-                }
-                begun = by_topic_name(group.initialized_partitions);
-                (GroupType::Share, group.state, None)
-            }
-            GroupReply::DescribedStreams(group) => {
-                for member in group.members {
-                    let assigned = group
-                        .topology
-                        .as_ref()
-                        .map(|topology| input_partitions(topology, &member.assigned));
-                    add_member(member.id, member.instance, member.client, assigned);
-                }
-                (GroupType::Streams, group.state, None)
-            }
-            _ => unreachable!("a describe request gets a description"),
-        };
+    fn of_classic_group(group: ClassicGroupDescription) -> Self {
+        let has_consumer_assignments =
+            group.protocol_type == "consumer" && !group.protocol.is_empty();
+        let members = group.members.into_iter().map(|member| {
+            let assigned = if has_consumer_assignments {
+                decode_assignment(&member.assignment)
+            } else {
+                None
+            };
+            MemberSnapshot::new(member.id, member.instance, member.client, assigned)
+        });
 
         Self {
-            kind,
-            state: state.to_owned(),
-            assignor,
-            members,
-            begun,
+            kind: GroupType::Classic,
+            state: group.state.to_owned(),
+            assignor: Some(group.protocol),
+            members: members.collect(),
+            begun: Vec::new(),
+        }
+    }
+
+    fn of_consumer_group(group: ConsumerGroupDescription) -> Self {
+        let members = group.members.into_iter().map(|member| {
+            let assigned = Some(by_topic_name(member.assigned));
+            MemberSnapshot::new(member.id, member.instance, member.client, assigned)
+        });
+
+        Self {
+            kind: GroupType::Consumer,
+            state: group.state.to_owned(),
+            assignor: Some(group.assignor.to_owned()),
+            members: members.collect(),
+            begun: Vec::new(),
+        }
+    }
+
+    fn of_share_group(group: ShareGroupDescription) -> Self {
+        let members = group.members.into_iter().map(|member| {
+            let assigned = Some(by_topic_name(member.assigned));
+            MemberSnapshot::new(member.id, None, member.client, assigned)
+        });
+
+        Self {
+            kind: GroupType::Share,
+            state: group.state.to_owned(),
+            assignor: None,
+            members: members.collect(),
+            begun: by_topic_name(group.initialized_partitions),
+        }
+    }
+
+    fn of_streams_group(group: StreamsGroupDescription) -> Self {
+        let topology = group.topology.as_ref();
+        let members = group.members.into_iter().map(|member| {
+            let assigned = topology.map(|topology| input_partitions(topology, &member.assigned));
+            MemberSnapshot::new(member.id, member.instance, member.client, assigned)
+        });
+
+        Self {
+            kind: GroupType::Streams,
+            state: group.state.to_owned(),
+            assignor: None,
+            members: members.collect(),
+            begun: Vec::new(),
         }
     }
 }

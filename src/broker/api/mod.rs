@@ -3,6 +3,7 @@
 //! All of it is plain, owned data, so that it can travel to the core that owns a partition.
 
 pub(crate) mod admin;
+pub mod admin_requests;
 pub(crate) mod items;
 pub(crate) mod tier_check;
 pub(crate) mod tier_command;

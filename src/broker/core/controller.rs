@@ -15,6 +15,7 @@ use crate::metadata::retry;
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::shard::Shard;
 use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Error, Result};
 
 /// The pause between two attempts to reach a controller.
@@ -60,11 +61,8 @@ pub(crate) async fn send_admin_request(
         let reply = match remote_controller(core) {
             Some(node) => forward_admin_request(core, node, request.clone(), time_left).await,
             None => {
-                let local_request = ShardRequest::Admin(request.clone());
-                match core.call(METADATA_CORE, local_request, time_left).await? {
-                    ShardReply::Admin(reply) => reply,
-                    _ => unreachable!("an admin request is answered by its reply"),
-                }
+                let local_request = shard_requests::Admin(request.clone());
+                core.call(METADATA_CORE, local_request, time_left).await?
             }
         };
 
@@ -165,11 +163,8 @@ async fn authorize_for_old_controller(
 /// Requests the state of the controller quorum from the controller.
 pub(crate) async fn describe_quorum(core: &Rc<Core>) -> Result<QuorumStatus> {
     let Some(node) = remote_controller(core) else {
-        let call = core.call(METADATA_CORE, ShardRequest::Quorum, METADATA_WAIT_MAX);
-        return match call.await? {
-            ShardReply::Quorum(state) => state,
-            _ => unreachable!("a quorum request gets a quorum reply"),
-        };
+        let call = core.call(METADATA_CORE, shard_requests::Quorum, METADATA_WAIT_MAX);
+        return call.await?;
     };
 
     let call = peers::call_node(
@@ -188,9 +183,9 @@ pub(crate) async fn describe_quorum(core: &Rc<Core>) -> Result<QuorumStatus> {
 /// Waits until every core of this node has applied the metadata through `index`. Returns `false` if
 /// that takes longer than `wait_max`.
 async fn wait_until_applied(core: &Rc<Core>, index: LogIndex, wait_max: Duration) -> bool {
-    let request = ShardRequest::AwaitMetadata(index, core.rt.now() + wait_max);
+    let request = shard_requests::AwaitMetadata(index, core.rt.now() + wait_max);
     let reply = core.call(METADATA_CORE, request, wait_max);
-    matches!(reply.await, Ok(ShardReply::MetadataAwaited(true)))
+    matches!(reply.await, Ok(true))
 }
 
 /// Catches up with the controller's metadata, unless this is the only node. After `true`, an

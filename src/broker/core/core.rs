@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, NodeId};
+use corelog_base::{CoreId, GroupId, NodeId, TypedRequest};
 use corelog_cluster::StaticBrokerConfig;
 use corelog_log::Log;
 use corelog_rt::local::Receiver;
@@ -197,15 +197,17 @@ impl Core {
     }
 
     /// Sends a request to the core `to`, and waits at most `wait_max` for the reply.
-    pub(crate) async fn call(
+    pub(crate) async fn call<R: TypedRequest<ShardRequest>>(
         self: &Rc<Self>,
         to: CoreId,
-        request: ShardRequest,
+        request: R,
         wait_max: Duration,
-    ) -> Result<ShardReply> {
+    ) -> Result<R::Reply> {
         // The first await sends the request, and the second receives the reply.
-        let reply = async { self.send_request(to, request).await.await };
-        self.wait_for_reply(reply, wait_max).await
+        let reply = async { self.send_request(to, request.into_enum()).await.await };
+        self.wait_for_reply(reply, wait_max)
+            .await
+            .map(R::unpack_reply)
     }
 
     /// Waits at most `wait_max` for a reply.

@@ -14,6 +14,7 @@ use crate::api::PartitionSize;
 use crate::remote::{Call, Frame};
 use crate::status::report::DiskReport;
 use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::view::View;
 
 /// The interval between two disk reports to the same controller. The next report replaces a lost
@@ -84,11 +85,8 @@ fn report_recipient(view: &View<'_>) -> Option<NodeId> {
 async fn build_report(core: &Rc<Core>) -> Option<DiskReport> {
     let mut sizes: Vec<PartitionSize> = Vec::new();
     for core_id in (0..core.core_count).map(CoreId) {
-        let call = core.call(core_id, ShardRequest::PartitionSizes, REPORT_INTERVAL);
-        let Ok(ShardReply::PartitionSizes(core_sizes)) = call.await else {
-            return None;
-        };
-        sizes.extend(core_sizes);
+        let call = core.call(core_id, shard_requests::PartitionSizes, REPORT_INTERVAL);
+        sizes.extend(call.await.ok()?);
     }
 
     // Measure the free space after the sizes, so that records written in between make the disk look

@@ -11,6 +11,7 @@ use super::{Core, peers};
 use crate::api::{InspectionResult, ReplicaInspection};
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 
 /// How long to wait for the result of an inspection. Each node responds from memory.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -25,11 +26,8 @@ pub(crate) async fn inspect_replica(
 ) -> Option<InspectionResult> {
     if node == core.node {
         let owner = core_of(group, core.core_count);
-        let request = ShardRequest::Inspect(group, inspection);
-        return match core.call(owner, request, RESPONSE_WAIT_MAX).await {
-            Ok(ShardReply::Inspected(state)) => state,
-            _ => None,
-        };
+        let request = shard_requests::Inspect(group, inspection);
+        return core.call(owner, request, RESPONSE_WAIT_MAX).await.ok()?;
     }
 
     if !core.can_reach(node) {

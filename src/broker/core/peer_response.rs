@@ -44,7 +44,21 @@ pub(super) fn to_peer_response(shard: &Shard, reply: ShardReply) -> Option<PeerR
         ShardReply::RemainingReplica(replica) => PeerResponse::RemainingReplica(replica),
         ShardReply::Inspected(state) => PeerResponse::Inspected(state),
         ShardReply::Segment(piece) => PeerResponse::Segment(piece),
-        _ => unreachable!("other brokers send no other kind of request"),
+        ShardReply::CoordinatorResult(Ok(CoordinatorReply::Group(_)))
+        | ShardReply::EpochEnds(_)
+        | ShardReply::Trim(_)
+        | ShardReply::DescribeProducers(_)
+        | ShardReply::TransactionStatuses(_)
+        | ShardReply::MirrorStatuses(_)
+        | ShardReply::PartitionSizes(_)
+        | ShardReply::LowDisk(_)
+        | ShardReply::Health(_)
+        | ShardReply::TierStatus(_)
+        | ShardReply::TierCheck(_)
+        | ShardReply::TierOwnership(_)
+        | ShardReply::MetadataAwaited(_)
+        | ShardReply::Remote(_)
+        | ShardReply::Witness(_) => unreachable!("other brokers send no other kind of request"),
     };
     Some(response)
 }

@@ -33,6 +33,7 @@ use crate::metadata::quorum_read::{
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::replica::{DeletionPermit, DeletionPlan};
 use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Error, Result};
 
 /// How long a quorum read waits for the responses of all nodes together. They respond from memory.
@@ -231,8 +232,8 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
     }
 
     let mut witnesses = Vec::new();
-    let local_reply = core.call(METADATA_CORE, ShardRequest::Quorum, RESPONSE_WAIT_MAX);
-    if let Ok(ShardReply::Quorum(quorum)) = local_reply.await {
+    let local_reply = core.call(METADATA_CORE, shard_requests::Quorum, RESPONSE_WAIT_MAX);
+    if let Ok(quorum) = local_reply.await {
         let clock = core.shard.with(|shard| shard.time_to_report());
         witnesses.push(QuorumReadResponse::new(core.node, &quorum, Some(clock)));
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::{CoreId, GroupId, NodeId};
+use corelog_base::{CoreId, GroupId, NodeId, TypedRequest};
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
@@ -105,19 +105,18 @@ pub(crate) fn remote_leader(core: &Core, key: PartitionKey) -> Option<RemoteLead
 
 /// Sends one request to each local core that owns some of `parts`, and returns the outcomes in the
 /// order of `parts`. Each part's closure builds its item of the request from its Raft group.
-pub(crate) async fn scatter<I, T>(
+pub(crate) async fn scatter<I, T, R: TypedRequest<ShardRequest, Reply = Outcomes<T>>>(
     core: &Rc<Core>,
     parts: Vec<(PartitionKey, impl FnOnce(GroupId) -> I)>,
-    make_request: impl Fn(Vec<I>) -> ShardRequest,
-    unpack_reply: impl Fn(ShardReply) -> Outcomes<T>,
+    make_request: impl Fn(Vec<I>) -> R,
 ) -> Outcomes<T> {
     scatter_gather(
         core,
         parts,
         |key| locate_on_this_node(core, key),
         SCATTER_WAIT_MAX,
-        make_request,
-        unpack_reply,
+        |items| make_request(items).into_enum(),
+        R::unpack_reply,
     )
     .await
 }

@@ -14,7 +14,7 @@ use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::replication::controller_move::ControllerMove;
 use crate::status::witness::{MergedWitnessReports, WitnessReport};
 use crate::step::message::{METADATA_CORE, MeshMessage, ReplyTo, ShardReply, ShardRequest};
-use crate::view::routing::build_witness_report;
+use crate::step::shard_requests;
 
 /// The pause between two rounds of witness requests. A node must also be unreachable for this long
 /// before a round includes it: if it has died, the witnesses need a moment to notice.
@@ -130,18 +130,17 @@ pub(crate) async fn query_witnesses(
 
 /// Responds to another node with this node's view of the nodes that the other can't reach.
 pub(super) fn handle_witness_request(core: &Core, reply_to: ReplyTo, unreachable_nodes: &[NodeId]) {
-    let report = core.view(|view| build_witness_report(view, unreachable_nodes));
+    let report = core.view(|view| view.build_witness_report(unreachable_nodes));
     core.respond_to_peer(reply_to, PeerResponse::Witness(report));
 }
 
 /// Requests this node's own witness report from the metadata core. Returns `None` if no reply
 /// arrives.
 pub(crate) async fn local_report(core: &Rc<Core>) -> Option<WitnessReport> {
-    let request = ShardRequest::Witness(Vec::new());
-    match core.call(METADATA_CORE, request, RESPONSE_WAIT_MAX).await {
-        Ok(ShardReply::Witness(report)) => Some(report),
-        _ => None,
-    }
+    let request = shard_requests::Witness(Vec::new());
+    core.call(METADATA_CORE, request, RESPONSE_WAIT_MAX)
+        .await
+        .ok()
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use corelog_base::{ProducerEpoch, ProducerId};
+use corelog_base::{ProducerEpoch, ProducerId, TypedRequest};
 use corelog_cluster::{
     MirrorRequest, PolicyRequest, check_mirror_level, check_pair_level, check_policy_level,
 };
 
 use super::config_file;
-use crate::api::QuorumStatus;
 use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::{QuorumStatus, admin_requests};
 use crate::core::{controller, ensure_name_lease, wait_for_permit};
 use crate::{Broker, Error, Outcomes, Result};
 
@@ -23,7 +23,12 @@ impl Broker {
     ///
     /// A node that registers itself also reports the cluster-wide settings in its configuration
     /// file.
-    pub async fn admin(&self, request: AdminRequest, wait_max: Duration) -> Result<AdminReply> {
+    pub async fn admin<R: TypedRequest<AdminRequest>>(
+        &self,
+        request: R,
+        wait_max: Duration,
+    ) -> Result<R::Reply> {
+        let request = request.into_enum();
         let local_incarnation = match &request {
             AdminRequest::RegisterNode { node, .. } if node.id == self.0.node => {
                 Some(node.incarnation)
@@ -37,16 +42,15 @@ impl Broker {
         if let Some(incarnation) = local_incarnation {
             config_file::report_settings(&self.0, incarnation).await;
         }
-        Ok(reply)
+        Ok(R::unpack_reply(reply))
     }
 
     /// Changes users, ACLs or quotas through [`Broker::admin`]. Returns one outcome per part of the
     /// request.
     pub async fn change_policy(&self, request: PolicyRequest, wait_max: Duration) -> Outcomes<()> {
         let part_count = request.part_count();
-        match self.admin(AdminRequest::Policy(request), wait_max).await {
-            Ok(AdminReply::Done(outcomes)) => outcomes,
-            Ok(_) => unreachable!("a policy request gets one outcome per part"),
+        match self.admin(admin_requests::Policy(request), wait_max).await {
+            Ok(outcomes) => outcomes,
             Err(error) => vec![Err(error); part_count],
         }
     }
@@ -119,10 +123,8 @@ impl Broker {
                 return Ok((id, ProducerEpoch(0)));
             }
 
-            let block = self.admin(AdminRequest::ReserveProducerIds, PRODUCER_IDS_WAIT_MAX);
-            let AdminReply::ProducerIds(block) = block.await? else {
-                unreachable!("a reservation is answered by a block")
-            };
+            let request = admin_requests::ReserveProducerIds;
+            let block = self.admin(request, PRODUCER_IDS_WAIT_MAX).await?;
             self.0.producer_ids.with(|ids| ids.replace(block));
         }
     }

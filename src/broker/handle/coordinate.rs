@@ -3,14 +3,17 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, PartitionIndex};
+use corelog_base::{GroupId, PartitionIndex, TypedRequest};
 use corelog_cluster::TopicSpec;
 use corelog_coordinator::groups::{self, TransactionalCommit};
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, Result};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, Result, coordinator_requests,
+    group_requests,
+};
 use corelog_rt::Credit;
 
 use crate::api::admin::{AdminReply, AdminRequest};
-use crate::api::{Leadership, PartitionKey, TransactionVerification};
+use crate::api::{Leadership, PartitionKey, TransactionVerification, admin_requests};
 use crate::core::{peers, remote_leader, route};
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{ShardCoordinatorRequest, ShardReply, ShardRequest};
@@ -32,13 +35,13 @@ impl Broker {
     ///
     /// # Errors
     /// The coordinator's error, or `Loading`, `NotCoordinator`, `Unavailable` or `TimedOut`.
-    pub async fn call_coordinator(
+    pub async fn call_coordinator<R: TypedRequest<CoordinatorRequest>>(
         &self,
         kind: CoordinatorKind,
         key: &str,
-        request: CoordinatorRequest,
+        request: R,
         wait_max: Duration,
-    ) -> Result<CoordinatorReply> {
+    ) -> Result<R::Reply> {
         self.call_coordinator_with_credits(kind, key, request, wait_max, Vec::new())
             .await
     }
@@ -49,23 +52,24 @@ impl Broker {
     ///
     /// # Errors
     /// As [`Broker::call_coordinator`].
-    pub async fn call_coordinator_with_credits(
+    pub async fn call_coordinator_with_credits<R: TypedRequest<CoordinatorRequest>>(
         &self,
         kind: CoordinatorKind,
         key: &str,
-        request: CoordinatorRequest,
+        request: R,
         wait_max: Duration,
         credits: Vec<Credit>,
-    ) -> Result<CoordinatorReply> {
+    ) -> Result<R::Reply> {
         let partition = self.coordinator_partition(kind, key).await?;
         self.send_to_coordinator(
             partition,
-            request,
+            request.into_enum(),
             TransactionVerification::ByEpoch,
             wait_max,
             credits,
         )
         .await
+        .map(R::unpack_reply)
     }
 
     /// Sends a request to the coordinator of this partition of an internal topic, and waits for the
@@ -74,20 +78,21 @@ impl Broker {
     ///
     /// # Errors
     /// As [`Broker::call_coordinator`].
-    pub async fn call_coordinator_at(
+    pub async fn call_coordinator_at<R: TypedRequest<CoordinatorRequest>>(
         &self,
         partition: PartitionKey,
-        request: CoordinatorRequest,
+        request: R,
         wait_max: Duration,
-    ) -> Result<CoordinatorReply> {
+    ) -> Result<R::Reply> {
         self.send_to_coordinator(
             partition,
-            request,
+            request.into_enum(),
             TransactionVerification::ByEpoch,
             wait_max,
             Vec::new(),
         )
         .await
+        .map(R::unpack_reply)
     }
 
     /// Sends a group's transactional offset commit to the coordinator of `partition`. `verified` is
@@ -102,15 +107,12 @@ impl Broker {
         commit: TransactionalCommit,
         verified: TransactionVerification,
         wait_max: Duration,
-    ) -> Result<groups::GroupReply> {
+    ) -> Result<Vec<Result<()>>> {
         let request = CoordinatorRequest::Group(groups::GroupRequest::TransactionalCommit(commit));
-        match self
-            .send_to_coordinator(partition, request, verified, wait_max, Vec::new())
-            .await?
-        {
-            CoordinatorReply::Group(reply) => Ok(reply),
-            _ => unreachable!("a group request gets a group reply"),
-        }
+        self.send_to_coordinator(partition, request, verified, wait_max, Vec::new())
+            .await
+            .map(coordinator_requests::Group::unpack_reply)
+            .map(group_requests::TransactionalCommit::unpack_reply)
     }
 
     /// Routes a request to the coordinator of `partition`, and waits for the reply. Releases
@@ -158,10 +160,8 @@ impl Broker {
             verified,
         });
         let accepted = core.send_request(owner, request).await;
-        match accepted.await {
-            Some(ShardReply::CoordinatorAccepted) => {}
-            Some(_) => unreachable!("a coordinator accepts a request before it replies"),
-            None => return Err(Error::NotCoordinator),
+        if accepted.await.is_none() {
+            return Err(Error::NotCoordinator);
         }
         drop(credits);
 
@@ -244,7 +244,7 @@ impl Broker {
     /// Requests the creation of the internal topic for `kind`, with default settings.
     async fn create_internal_topic(&self, kind: CoordinatorKind) -> Result<()> {
         let topic = self.image(|image| TopicSpec::with_defaults(image, kind.topic()));
-        let request = AdminRequest::CreateTopics {
+        let request = admin_requests::CreateTopics {
             topics: vec![topic],
             validate_only: false,
         };
@@ -252,10 +252,7 @@ impl Broker {
         match self.admin(request, CREATE_WAIT_MAX).await {
             // Ignore the topic's outcome. If another connection was faster, the topic exists or
             // soon will.
-            Ok(AdminReply::Created(_)) => Ok(()),
-            Ok(_) => {
-                unreachable!("a request to create topics gets the created topics as its reply")
-            }
+            Ok(_) => Ok(()),
             Err(_) => Err(Error::Unavailable),
         }
     }

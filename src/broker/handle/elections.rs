@@ -24,7 +24,7 @@ impl Broker {
     /// requires several replicas, of which a quorum is reachable. It holds for [`LEADER_WAIT_MAX`]
     /// from the first call after each change of leader.
     pub fn expects_leader(&self, key: PartitionKey) -> bool {
-        let Some(group) = self.0.view(|view| routing::electable_group(view, key)) else {
+        let Some(group) = self.0.view(|view| view.electable_group(key)) else {
             return false;
         };
 

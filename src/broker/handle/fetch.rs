@@ -21,7 +21,7 @@ use std::future::pending;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 
-use corelog_base::GroupId;
+use corelog_base::{GroupId, TypedRequest};
 use corelog_rt::{Credit, Credits, Notify, Shared};
 use futures_lite::future::or;
 
@@ -32,6 +32,7 @@ use crate::api::{
 use crate::core::{Core, FetcherState, change_watches, route};
 use crate::fetch::{CursorSet, PlannedRead, ReadAllowance, WaitDecision};
 use crate::step::message::{ShardFetchRequest, ShardRead, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::step::watch::{WatchChange, WatchId, WatchRequest};
 use crate::{Broker, Error, Outcomes, Result};
 
@@ -299,19 +300,21 @@ impl Fetcher {
 
         let mut replies = SmallList::new();
         for reads in reads.chunk_by(|left, right| owner_of(left) == owner_of(right)) {
-            let request = ShardRequest::Fetch(ShardFetchRequest {
+            let request = shard_requests::Fetch(ShardFetchRequest {
                 source: options.source,
                 isolation: options.isolation,
                 reads: reads.iter().map(|read| self.shard_read(read)).collect(),
             });
-            let reply = self.core.send_request(owner_of(&reads[0]), request).await;
+            let reply = self
+                .core
+                .send_request(owner_of(&reads[0]), request.into_enum())
+                .await;
             replies.push((reads, reply));
         }
 
         for (reads, reply) in replies {
             let outcomes = match reply.await {
-                Some(ShardReply::Fetch(outcomes)) => outcomes,
-                Some(_) => unreachable!("a fetch request gets a fetch reply"),
+                Some(reply) => shard_requests::Fetch::unpack_reply(reply),
                 None => vec![Err(Error::Stopping); reads.len()],
             };
 

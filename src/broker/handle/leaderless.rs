@@ -3,15 +3,18 @@
 
 use std::time::Duration;
 
-use corelog_base::{GroupId, NodeId, Offset, OffsetNumbering, RaftMember};
+use corelog_base::{GroupId, NodeId, Offset, OffsetNumbering, RaftMember, TypedRequest};
 use corelog_cluster::{CallerIdentity, LEVEL_OF_OFFSET_JUMPS, SurvivingReplica, core_of};
 
 use crate::api::admin::{AdminReply, AdminRequest};
-use crate::api::{InspectionResult, PartitionKey, RemainingReplica, ReplicaInspection};
+use crate::api::{
+    InspectionResult, PartitionKey, RemainingReplica, ReplicaInspection, admin_requests,
+};
 use crate::core::{inspect, peers};
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::repair::leaderless::{LeaderlessPartition, inspection_at_level_4};
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, Error, Result};
 
 /// How long to wait for a node to describe its replica. Each node responds from memory.
@@ -60,10 +63,10 @@ impl Broker {
     ) -> Result<Option<RemainingReplica>> {
         if node == self.node() {
             let owner = core_of(group, self.core_count());
-            let request = ShardRequest::RemainingReplica(group);
+            let request = shard_requests::RemainingReplica(group);
             return match self.0.call(owner, request, RESPONSE_WAIT_MAX).await {
-                Ok(ShardReply::RemainingReplica(response)) => response,
-                _ => Err(Error::TimedOut),
+                Ok(response) => response,
+                Err(_) => Err(Error::TimedOut),
             };
         }
 
@@ -162,10 +165,9 @@ impl Broker {
             replica,
         });
 
-        match self.admin(request.on_behalf_of(caller), wait_max).await? {
-            AdminReply::Done(outcomes) => outcomes.into_iter().next().unwrap_or(Ok(())),
-            _ => unreachable!("a forced reconfiguration gets a list of outcomes"),
-        }
+        let reply = self.admin(request.on_behalf_of(caller), wait_max).await?;
+        let outcomes = admin_requests::ForceReconfigure::unpack_reply(reply);
+        outcomes.into_iter().next().unwrap_or(Ok(()))
     }
 }
 

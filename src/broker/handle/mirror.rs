@@ -10,6 +10,7 @@ use super::produce::{PartIndexes, SubmittedProduce, write_refusal};
 use crate::api::{MirrorHolder, MirrorLogRange, MirrorPart, PartitionKey, TrimPart};
 use crate::core::{route, scatter};
 use crate::step::message::{ShardMirrorRequest, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes};
 
 /// The data that is needed to finish one partition of a MirrorAppend, after its batches are sent.
@@ -145,17 +146,7 @@ impl Broker {
         keys: Vec<PartitionKey>,
     ) -> Outcomes<MirrorPartitionStatus> {
         let keyed = keys.into_iter().map(|key| (key, |group| group));
-        let unpack_reply = |reply| match reply {
-            ShardReply::MirrorStatuses(outcomes) => outcomes,
-            _ => unreachable!("a roles request is answered by roles"),
-        };
 
-        scatter(
-            &self.0,
-            keyed.collect(),
-            ShardRequest::MirrorStatuses,
-            unpack_reply,
-        )
-        .await
+        scatter(&self.0, keyed.collect(), shard_requests::MirrorStatuses).await
     }
 }

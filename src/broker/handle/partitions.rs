@@ -11,6 +11,7 @@ use crate::api::{
 use crate::core::{SCATTER_WAIT_MAX, peers, remote_leader, scatter, wait_for_permit};
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes, Result};
 
 impl Broker {
@@ -25,18 +26,8 @@ impl Broker {
                 query: part.query,
             })
         });
-        let unpack_reply = |reply| match reply {
-            ShardReply::ListOffsets(outcomes) => outcomes,
-            _ => unreachable!("an offsets request is answered by offsets"),
-        };
 
-        scatter(
-            &self.0,
-            keyed.collect(),
-            ShardRequest::ListOffsets,
-            unpack_reply,
-        )
-        .await
+        scatter(&self.0, keyed.collect(), shard_requests::ListOffsets).await
     }
 
     /// Returns the high watermark of a partition, from whichever node leads it.
@@ -78,18 +69,8 @@ impl Broker {
                 requested_epoch: part.requested_epoch,
             })
         });
-        let unpack_reply = |reply| match reply {
-            ShardReply::EpochEnds(outcomes) => outcomes,
-            _ => unreachable!("an epochs request is answered by epochs"),
-        };
 
-        scatter(
-            &self.0,
-            keyed.collect(),
-            ShardRequest::EpochEnds,
-            unpack_reply,
-        )
-        .await
+        scatter(&self.0, keyed.collect(), shard_requests::EpochEnds).await
     }
 
     /// Advances the log start offsets of partitions (DeleteRecords). Returns the new offsets once
@@ -106,12 +87,8 @@ impl Broker {
                 before: part.before,
             })
         });
-        let unpack_reply = |reply| match reply {
-            ShardReply::Trim(outcomes) => outcomes,
-            _ => unreachable!("a trim request is answered by log starts"),
-        };
 
-        scatter(&self.0, keyed.collect(), ShardRequest::Trim, unpack_reply).await
+        scatter(&self.0, keyed.collect(), shard_requests::Trim).await
     }
 
     /// Returns the idempotent producers of which each partition has state (DescribeProducers).
@@ -120,32 +97,18 @@ impl Broker {
         parts: Vec<PartitionKey>,
     ) -> Outcomes<Vec<ProducerInfo>> {
         let keyed = parts.into_iter().map(|key| (key, |group| group));
-        let unpack_reply = |reply| match reply {
-            ShardReply::DescribeProducers(outcomes) => outcomes,
-            _ => unreachable!("a producers request is answered by producers"),
-        };
 
-        scatter(
-            &self.0,
-            keyed.collect(),
-            ShardRequest::DescribeProducers,
-            unpack_reply,
-        )
-        .await
+        scatter(&self.0, keyed.collect(), shard_requests::DescribeProducers).await
     }
 
     /// Returns the size of every partition on this broker, sorted by partition.
     pub async fn partition_sizes(&self) -> Result<Vec<PartitionSize>> {
         let mut node_sizes = Vec::new();
         for core_id in (0..self.0.core_count).map(CoreId) {
-            match self
+            let call = self
                 .0
-                .call(core_id, ShardRequest::PartitionSizes, SCATTER_WAIT_MAX)
-                .await?
-            {
-                ShardReply::PartitionSizes(sizes) => node_sizes.extend(sizes),
-                _ => unreachable!("a sizes request is answered by sizes"),
-            }
+                .call(core_id, shard_requests::PartitionSizes, SCATTER_WAIT_MAX);
+            node_sizes.extend(call.await?);
         }
 
         node_sizes.cold_sort_by_key(|size| size.key);

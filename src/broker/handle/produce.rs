@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use corelog_base::{CoreId, Monotonic};
+use corelog_base::{CoreId, Monotonic, TypedRequest};
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout_at;
 use smallvec::{SmallVec, smallvec};
@@ -14,6 +14,7 @@ use crate::core::{Core, route, store_outcomes};
 use crate::sample::RequestTiming;
 use crate::status::findings::{Finding, FindingKind, FindingSubject};
 use crate::step::message::{ShardProduceRequest, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes};
 
 /// The finding that makes a core refuse all writes for as long as it is set.
@@ -72,7 +73,7 @@ impl Broker {
             timing,
             |submitted, owner, indexes, core_request| match self.0.try_reserve(owner) {
                 Some(permit) => {
-                    let core_request = ShardRequest::Produce(core_request);
+                    let core_request = shard_requests::Produce(core_request).into_enum();
                     let receiver = self.0.send_reserved(permit, core_request);
                     submitted.pending_replies.push((indexes, receiver));
                 }
@@ -84,7 +85,7 @@ impl Broker {
             // Boxed, so that the future of each request stays small.
             Box::pin(async {
                 for (owner, indexes, core_request) in blocked {
-                    let core_request = ShardRequest::Produce(core_request);
+                    let core_request = shard_requests::Produce(core_request).into_enum();
                     let receiver = self.0.send_request(owner, core_request).await;
                     submitted.pending_replies.push((indexes, receiver));
                 }
@@ -185,12 +186,14 @@ impl SubmittedProduce {
         let mut outcomes = Vec::new();
         for (indexes, receiver) in &mut self.pending_replies {
             let reply = match timeout_at(&self.core.rt, self.deadline, receiver).await {
-                // One core had all batches, so its reply is already in the order of the request.
-                Ok(Some(ShardReply::Produce(complete))) if indexes.len() == self.part_count => {
-                    return complete;
+                Ok(Some(reply)) => {
+                    let received = shard_requests::Produce::unpack_reply(reply);
+                    // If one core had all batches, its reply is in the order of the request.
+                    if indexes.len() == self.part_count {
+                        return received;
+                    }
+                    Ok(received)
                 }
-                Ok(Some(ShardReply::Produce(partial))) => Ok(partial),
-                Ok(Some(_)) => unreachable!("a produce request gets a produce reply"),
                 Ok(None) => Err(Error::Stopping),
                 Err(_) => Err(Error::TimedOut),
             };

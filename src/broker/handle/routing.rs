@@ -12,7 +12,7 @@ impl Broker {
     /// Returns a partition's leader and ISR, for clients. A partition that does not exist has no
     /// leader.
     pub fn route(&self, key: PartitionKey) -> PartitionRoute {
-        self.0.view(|view| routing::partition_route(view, key))
+        self.0.view(|view| view.partition_route(key))
     }
 
     /// Returns the leader of each partition of a topic, in partition order, as [`Broker::route`]
@@ -26,7 +26,7 @@ impl Broker {
             topic
                 .partitions()
                 .iter()
-                .map(|partition| routing::advertised_leadership(view, partition.group))
+                .map(|partition| view.advertised_leadership(partition.group))
                 .collect()
         })
     }
@@ -38,19 +38,19 @@ impl Broker {
 
     /// Returns whether `node` is running: this node or a witness can reach it.
     pub fn is_node_up(&self, node: NodeId) -> bool {
-        self.0.view(|view| routing::is_up(view, node))
+        self.0.view(|view| view.is_up(node))
     }
 
     /// Returns the node to which admin clients should send changes. That is this node, unless it
     /// cannot reach the controller.
     pub fn admin_node(&self) -> NodeId {
-        self.0.view(routing::advertised_controller)
+        self.0.view(|view| view.advertised_controller())
     }
 
     /// Returns whether this node cannot reach the controller or its quorum, so that other nodes may
     /// have newer metadata.
     pub fn is_cut_off(&self) -> bool {
-        self.0.view(routing::is_cut_off)
+        self.0.view(|view| view.is_cut_off())
     }
 
     /// Returns the end offset (exclusive) of the metadata log on each node that responds within a

@@ -8,6 +8,7 @@ use corelog_rt::BoxFuture;
 use crate::core::SCATTER_WAIT_MAX;
 use crate::core::tier::{init, owner};
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, TierCheck, TierCheckProgress, TierCommandError};
 
 impl Broker {
@@ -33,11 +34,8 @@ impl Broker {
         Box::pin(async move {
             let group = core.view(|view| view.group_of(check.key))?;
             let owner = corelog_cluster::core_of(group, core.core_count);
-            let request = ShardRequest::TierCheck(Box::new(check));
-            match core.call(owner, request, SCATTER_WAIT_MAX).await? {
-                ShardReply::TierCheck(progress) => *progress,
-                _ => unreachable!("a check is answered by its progress"),
-            }
+            let request = shard_requests::TierCheck(Box::new(check));
+            *core.call(owner, request, SCATTER_WAIT_MAX).await?
         })
     }
 

@@ -6,6 +6,7 @@ use crate::core::SCATTER_WAIT_MAX;
 use crate::core::tier::status::collect_status;
 use crate::status::tier::TierStatus;
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, BucketCounters, Result};
 
 impl Broker {
@@ -28,11 +29,9 @@ impl Broker {
         for core_id in (0..self.0.core_count).map(CoreId) {
             let reply = self
                 .0
-                .call(core_id, ShardRequest::TierStatus, SCATTER_WAIT_MAX);
-            match reply.await? {
-                ShardReply::TierStatus(core_status) => status.merge(*core_status?),
-                _ => unreachable!("a request for the tier status is answered by that status"),
-            }
+                .call(core_id, shard_requests::TierStatus, SCATTER_WAIT_MAX);
+            let core_status = reply.await?;
+            status.merge(*core_status?);
         }
 
         status

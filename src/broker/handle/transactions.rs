@@ -4,6 +4,7 @@ use crate::api::items::TransactionStatusItem;
 use crate::api::{MarkerPart, ProducerTransactionStatus, TransactionStatusPart};
 use crate::core::{scatter, write_markers};
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::{Broker, Outcomes};
 
 impl Broker {
@@ -27,16 +28,11 @@ impl Broker {
                 epoch: part.epoch,
             })
         });
-        let unpack_reply = |reply| match reply {
-            ShardReply::TransactionStatuses(outcomes) => outcomes,
-            _ => unreachable!("a request for transaction statuses gets them as its reply"),
-        };
 
         scatter(
             &self.0,
             keyed.collect(),
-            ShardRequest::TransactionStatuses,
-            unpack_reply,
+            shard_requests::TransactionStatuses,
         )
         .await
     }

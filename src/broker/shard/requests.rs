@@ -21,7 +21,6 @@ use crate::step::message::{
     ShardRequest,
 };
 use crate::step::open_requests::RequestItemId;
-use crate::view::routing::build_witness_report;
 use crate::{Error, Outcomes, Result};
 
 impl Shard {
@@ -79,7 +78,7 @@ impl Shard {
                 |reader, _| reader.mirror_status(),
             )),
             ShardRequest::Witness(lost) => {
-                ShardReply::Witness(build_witness_report(&self.view(), &lost))
+                ShardReply::Witness(self.view().build_witness_report(&lost))
             }
             ShardRequest::LowDisk(request) => self.handle_low_disk(request, effects),
             ShardRequest::PartitionSizes => ShardReply::PartitionSizes(self.partition_sizes()),

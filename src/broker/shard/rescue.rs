@@ -116,7 +116,7 @@ impl Shard {
     }
 
     /// Returns the replicas that are being added to a partition whose only voter is on this core.
-    pub(crate) fn learners(&self, group: GroupId) -> Vec<RescueLearner> {
+    pub(crate) fn rescue_learners(&self, group: GroupId) -> Vec<RescueLearner> {
         let Some(replica) = self.replicas.get(&group) else {
             return Vec::new();
         };

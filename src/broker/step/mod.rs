@@ -9,4 +9,5 @@ pub(crate) mod job;
 pub(crate) mod low_disk;
 pub(crate) mod message;
 pub(crate) mod open_requests;
+pub(crate) mod shard_requests;
 pub(crate) mod watch;

@@ -83,10 +83,9 @@ pub enum GroupReply {
     StreamsHeartbeat(Box<StreamsHeartbeatResult>),
     DescribedStreams(StreamsGroupDescription),
     MirrorView(MirrorGroupView),
-    MirrorWritten {
-        /// The number of changes that were skipped, because their conditions did not hold.
-        skipped_count: usize,
-    },
+    /// The number of the changes in a `MirrorWrite` that were skipped, because their conditions did
+    /// not hold.
+    MirrorSkipped(usize),
 }
 
 impl GroupRequest {

@@ -3,6 +3,7 @@
 //! They are plain data, and do not depend on the state machines. The interface in `coordinator.rs`
 //! refers to all of them, and each state machine implements that interface.
 
+pub mod group_requests;
 pub(crate) mod groups;
 pub(crate) mod mirror;
 pub(crate) mod producer;
@@ -10,3 +11,4 @@ pub(crate) mod shares;
 pub(crate) mod streams;
 pub(crate) mod topology;
 pub(crate) mod transactions;
+pub mod txn_requests;

@@ -99,7 +99,7 @@ impl GroupCoordinator {
         }
         emit_reply(
             token,
-            outcome.map(|()| GroupReply::MirrorWritten { skipped_count }),
+            outcome.map(|()| GroupReply::MirrorSkipped(skipped_count)),
             effects,
         )
     }

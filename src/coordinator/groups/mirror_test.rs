@@ -57,8 +57,7 @@ impl StandbyFixture {
             offsets,
             notes,
         };
-        self.harness.call(GroupRequest::MirrorWrite(write)).unwrap()
-            == GroupReply::MirrorWritten { skipped_count: 0 }
+        self.harness.call(GroupRequest::MirrorWrite(write)).unwrap() == GroupReply::MirrorSkipped(0)
     }
 
     /// Changes the offset as the mirror if it equals `expected`, and returns whether it did.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
+use corelog_base::TypedRequest;
+use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes, admin_requests};
 use corelog_cluster::{Error as PlanError, ErrorKind, TopicSpec, check_topic_name};
 use corelog_wire::kafka::ErrorCode;
 
@@ -22,23 +23,23 @@ const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Returns one outcome for each of the request's `part_count` parts. Sends nothing if there are no
 /// parts.
-pub async fn change_metadata<T>(
+pub async fn change_metadata<T, R: TypedRequest<AdminRequest, Reply = Outcomes<T>>>(
     authorizer: &Authorizer<'_>,
-    request: AdminRequest,
+    request: R,
     timeout: Duration,
     part_count: usize,
-    extract_outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
     if part_count == 0 {
         return Vec::new();
     }
 
+    let request = request.into_enum();
     let broker = authorizer.broker;
     let descriptions = broker.image(|image| change_log::describe_request(image, &request));
     let change_log = PendingChangeLog::new(authorizer, descriptions);
 
     let outcomes = match authorizer.forward_to_controller(request, timeout).await {
-        Ok(reply) => extract_outcomes(reply),
+        Ok(reply) => R::unpack_reply(reply),
         Err(error) => std::iter::repeat_with(|| Err::<T, Error>(error.clone()))
             .take(part_count)
             .collect(),
@@ -46,17 +47,6 @@ pub async fn change_metadata<T>(
 
     change_log.log_outcomes(&outcomes);
     outcomes
-}
-
-/// Returns the outcomes in the controller's reply to any change but the creation of topics.
-///
-/// # Panics
-/// If the reply is not [`AdminReply::Done`].
-pub fn expect_done(reply: AdminReply) -> Outcomes<()> {
-    match reply {
-        AdminReply::Done(outcomes) => outcomes,
-        _ => unreachable!("unexpected reply to a metadata change"),
-    }
 }
 
 /// Creates the missing topics that a client has named, if the broker's settings, the ACLs and the
@@ -103,10 +93,11 @@ pub(crate) async fn auto_create_topics<'n>(
     let topics = missing
         .keys()
         .map(|name| broker.image(|image| TopicSpec::with_defaults(image, name)));
-    let request = AdminRequest::CreateTopics {
+    let request = admin_requests::CreateTopics {
         topics: topics.collect(),
         validate_only: false,
-    };
+    }
+    .into_enum();
     let descriptions = broker.image(|image| change_log::describe_request(image, &request));
     let change_log = PendingChangeLog::new(&authorizer, descriptions);
 
@@ -114,7 +105,8 @@ pub(crate) async fn auto_create_topics<'n>(
         .forward_to_controller(request, AUTO_CREATE_TIMEOUT)
         .await
     {
-        Ok(AdminReply::Created(outcomes)) => {
+        Ok(reply) => {
+            let outcomes = admin_requests::CreateTopics::unpack_reply(reply);
             change_log.log_outcomes(&outcomes);
             for (error_code, outcome) in missing.values_mut().zip(outcomes) {
                 match outcome {
@@ -129,7 +121,6 @@ pub(crate) async fn auto_create_topics<'n>(
                 }
             }
         }
-        Ok(_) => unreachable!("unexpected reply to the creation of topics"),
         Err(error) => change_log.log_outcomes::<()>(&vec![Err(error); missing.len()]),
     }
 

@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use corelog_base::TypedRequest;
 use corelog_broker::{Broker, PartitionKey};
 use corelog_coordinator::groups::{
     ConsumerHeartbeat, GroupReply, GroupRequest, MemberClient, MemberHeartbeatResult, TopicViewer,
 };
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, coordinator_requests,
+    group_requests,
+};
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 
@@ -77,11 +81,11 @@ pub(crate) async fn coordinator_partition(
 }
 
 /// Checks the group's ACLs, sends a request to its coordinator, and returns the reply.
-pub(crate) async fn authorize_and_send(
+pub(crate) async fn authorize_and_send<R: TypedRequest<GroupRequest>>(
     authorizer: &Authorizer<'_>,
     group: &str,
-    request: GroupRequest,
-) -> Result<GroupReply, ErrorCode> {
+    request: R,
+) -> Result<R::Reply, ErrorCode> {
     let group = authorizer.authorize_group_and_topics(group, [])?;
     let reply = send_to_coordinator(authorizer.broker, group, request).await;
     reply.map_err(coordinator_error_code)
@@ -89,11 +93,11 @@ pub(crate) async fn authorize_and_send(
 
 /// Sends a request to the coordinator of an authorized group. Unlike [`authorize_and_send`], it
 /// returns the full error, for responses that have an error message.
-pub(crate) async fn send_to_coordinator(
+pub(crate) async fn send_to_coordinator<R: TypedRequest<GroupRequest>>(
     broker: &Broker,
     group: AuthorizedGroup<'_>,
-    request: GroupRequest,
-) -> Result<GroupReply, Error> {
+    request: R,
+) -> Result<R::Reply, Error> {
     send_with_credits(broker, group, request, Vec::new()).await
 }
 
@@ -108,12 +112,11 @@ pub(crate) async fn send_consumer_heartbeat(
     // The coordinator's error carries no reason, so determine the reason before the heartbeat is
     // moved.
     let validation_error = heartbeat.validation_error();
-    let request = GroupRequest::ConsumerHeartbeat(Box::new(heartbeat));
+    let request = group_requests::ConsumerHeartbeat(Box::new(heartbeat));
 
     let reply = send_with_credits(broker, group, request, credits).await;
     match (reply, validation_error) {
-        (Ok(GroupReply::Heartbeat(reply)), _) => Ok(reply),
-        (Ok(_), _) => unreachable!("unexpected reply to a consumer heartbeat"),
+        (Ok(reply), _) => Ok(reply),
         (Err(Error::InvalidRequest), Some(reason)) => {
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, reason))
         }
@@ -123,12 +126,13 @@ pub(crate) async fn send_consumer_heartbeat(
 
 /// Sends a request to a group's coordinator, with a timeout that suits the request. `credits` are
 /// released once the coordinator has received it.
-async fn send_with_credits(
+async fn send_with_credits<R: TypedRequest<GroupRequest>>(
     broker: &Broker,
     AuthorizedGroup(group): AuthorizedGroup<'_>,
-    request: GroupRequest,
+    request: R,
     credits: Vec<Credit>,
-) -> Result<GroupReply, Error> {
+) -> Result<R::Reply, Error> {
+    let request = request.into_enum();
     let timeout = match &request {
         GroupRequest::Join(_) | GroupRequest::Sync(_) => REBALANCE_WAIT_MAX,
         GroupRequest::ConsumerHeartbeat(heartbeat) => COORDINATOR_TIMEOUT + heartbeat.hold_max,
@@ -141,14 +145,11 @@ async fn send_with_credits(
     let pending = broker.call_coordinator_with_credits(
         CoordinatorKind::Groups,
         group,
-        CoordinatorRequest::Group(request),
+        coordinator_requests::Group(request),
         timeout,
         credits,
     );
-    match pending.await? {
-        CoordinatorReply::Group(reply) => Ok(reply),
-        _ => unreachable!("unexpected reply from a group coordinator"),
-    }
+    pending.await.map(R::unpack_reply)
 }
 
 /// Returns the error code for a coordinator's result, which is `NONE` on success.
@@ -158,12 +159,12 @@ pub(crate) fn outcome_code(outcome: corelog_coordinator::Result<()>) -> ErrorCod
 
 /// Returns one error code per partition or member in a coordinator's reply. If the whole request
 /// has failed, returns its code `count` times.
-pub fn part_error_codes(reply: Result<GroupReply, ErrorCode>, count: usize) -> Vec<ErrorCode> {
+pub fn part_error_codes(
+    reply: Result<Vec<corelog_coordinator::Result<()>>, ErrorCode>,
+    count: usize,
+) -> Vec<ErrorCode> {
     match reply {
-        Ok(GroupReply::Partitions(outcomes) | GroupReply::Left(outcomes)) => {
-            outcomes.into_iter().map(outcome_code).collect()
-        }
-        Ok(_) => unreachable!("expected a reply with one outcome per part"),
+        Ok(outcomes) => outcomes.into_iter().map(outcome_code).collect(),
         Err(code) => vec![code; count],
     }
 }

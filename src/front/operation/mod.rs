@@ -27,7 +27,7 @@ mod verification;
 
 pub(crate) use accepted_batches::{AcceptedBatches, BatchLocation};
 pub(crate) use admin::auto_create_topics;
-pub use admin::{change_metadata, expect_done};
+pub use admin::change_metadata;
 pub use api_error::ApiError;
 pub use authorizer::AuthorizationResult;
 pub(crate) use authorizer::{AccessDenied, Authorizer, RequestOrigin};

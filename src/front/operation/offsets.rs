@@ -3,6 +3,7 @@
 use corelog_base::TopicId;
 use corelog_broker::Broker;
 use corelog_cluster::ResourceType;
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
     CommitPartition, CommitTopic, FetchedOffset, FetchedTopicOffsets, GroupReply, GroupRequest,
     MemberIdentity, OffsetFetchParams,
@@ -95,7 +96,10 @@ impl OffsetCommitFilter {
 
     /// Returns one error code per requested partition: the filter's error, or else the
     /// coordinator's.
-    pub(crate) fn merge_reply(self, reply: Result<GroupReply, ErrorCode>) -> Vec<ErrorCode> {
+    pub(crate) fn merge_reply(
+        self,
+        reply: Result<Vec<corelog_coordinator::Result<()>>, ErrorCode>,
+    ) -> Vec<ErrorCode> {
         let mut codes = part_error_codes(reply, self.errors.len()).into_iter();
         self.errors
             .into_iter()
@@ -219,10 +223,7 @@ pub(crate) async fn fetch_committed_offsets(
         topics,
         require_stable,
     };
-    let fetched = match authorize_and_send(authorizer, group, GroupRequest::Fetch(fetch)).await? {
-        GroupReply::Fetched(fetched) => fetched,
-        _ => unreachable!("unexpected reply to an offset fetch"),
-    };
+    let fetched = authorize_and_send(authorizer, group, group_requests::Fetch(fetch)).await?;
 
     let mut fetched = fetched.into_iter().map(to_topic_result);
     let Some(requested) = requested else {

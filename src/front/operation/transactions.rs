@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId};
+use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId, TypedRequest};
 use corelog_broker::{
     Broker, PartitionKey, ProducerTransactionStatus, TransactionStatusPart, TransactionVerification,
 };
@@ -13,6 +13,7 @@ use corelog_coordinator::transactions::{
 };
 use corelog_coordinator::{
     CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, ProducerIdAndEpoch,
+    coordinator_requests, txn_requests,
 };
 use corelog_wire::kafka::ErrorCode;
 
@@ -65,18 +66,16 @@ impl TransactionRef<'_> {
             _ => None,
         };
 
-        let end = TxnRequest::End(EndTxnParams {
+        let end = txn_requests::End(EndTxnParams {
             transactional_id: self.transactional_id.to_owned(),
             producer: self.producer,
             protocol: self.protocol,
             committed,
             spare_id,
         });
-        match send_transaction_request(authorizer.broker, self.transactional_id, end).await {
-            Ok(TxnReply::Producer(next)) => Ok(next),
-            Ok(_) => unreachable!("unexpected reply to the end of a transaction"),
-            Err(error) => Err(coordinator_error_code(error)),
-        }
+        send_transaction_request(authorizer.broker, self.transactional_id, end)
+            .await
+            .map_err(coordinator_error_code)
     }
 
     /// Ensures that the partition with a group's offsets is part of the transaction. The caller
@@ -184,7 +183,7 @@ impl VerifiedOffsetsPartition {
         self,
         broker: &Broker,
         commit: OffsetCommitParams,
-    ) -> Result<groups::GroupReply, ErrorCode> {
+    ) -> Result<Vec<corelog_coordinator::Result<()>>, ErrorCode> {
         let producer = self.producer;
         let commit = TransactionalCommit { producer, commit };
         let reply = broker.commit_transactional_offsets(
@@ -213,15 +212,14 @@ pub(crate) async fn init_transactional_producer(
     }
 
     let spare_id = allocate_producer_id(authorizer.broker).await?;
-    let init = TxnRequest::InitProducer(InitProducerParams {
+    let init = txn_requests::InitProducer(InitProducerParams {
         transactional_id: transactional_id.to_owned(),
         timeout_ms,
         current,
         spare_id,
     });
     match send_transaction_request(authorizer.broker, transactional_id, init).await {
-        Ok(TxnReply::Producer(producer)) => Ok(producer),
-        Ok(_) => unreachable!("unexpected reply to the initialization of a producer"),
+        Ok(producer) => Ok(producer),
         Err(Error::TimedOut) => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
         Err(error) => Err(coordinator_error_code(error)),
     }
@@ -229,26 +227,23 @@ pub(crate) async fn init_transactional_producer(
 
 /// Sends a request to the coordinator of a transactional id, and returns the reply. It checks no
 /// ACLs.
-pub async fn send_transaction_request(
+pub async fn send_transaction_request<R: TypedRequest<TxnRequest>>(
     broker: &Broker,
     transactional_id: &str,
-    request: TxnRequest,
-) -> Result<TxnReply, Error> {
+    request: R,
+) -> Result<R::Reply, Error> {
     if transactional_id.is_empty() {
         return Err(Error::InvalidRequest);
     }
 
-    let request = CoordinatorRequest::Transaction(request);
+    let request = coordinator_requests::Transaction(request.into_enum());
     let pending = broker.call_coordinator(
         CoordinatorKind::Transactions,
         transactional_id,
         request,
         COORDINATOR_TIMEOUT,
     );
-    match pending.await? {
-        CoordinatorReply::Transaction(reply) => Ok(reply),
-        _ => unreachable!("unexpected reply from a transaction coordinator"),
-    }
+    pending.await.map(R::unpack_reply)
 }
 
 /// Wraps the producer id and epoch of a request in their types.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminReply, AdminRequest, Broker, Error as BrokerError};
+use corelog_broker::{AdminReply, AdminRequest, Broker, Error as BrokerError, admin_requests};
 
 use crate::cores::plan::NodePlan;
 use crate::error::{Context, Error};
@@ -16,7 +16,7 @@ const REGISTER_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// retries while the disk is full, or if there are other voters, because a majority can be lost at
 /// any time and come back.
 pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<(), Error> {
-    let request = AdminRequest::RegisterNode {
+    let request = admin_requests::RegisterNode {
         cluster: plan.cluster,
         node: plan.node.clone(),
     };
@@ -40,12 +40,10 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
     };
 
     let context = || format!("register node {}", plan.node.id);
-    match result.with_context(context)? {
-        AdminReply::Done(outcomes) => match outcomes.into_iter().find_map(Result::err) {
-            Some(error) => Err(error).with_context(context),
-            None => Ok(()),
-        },
-        _ => unreachable!("the reply to a registration is always `Done`"),
+    let outcomes = result.with_context(context)?;
+    match outcomes.into_iter().find_map(Result::err) {
+        Some(error) => Err(error).with_context(context),
+        None => Ok(()),
     }
 }
 

@@ -4,13 +4,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_broker::AdminRequest;
+use corelog_broker::{AdminRequest, admin_requests};
 use corelog_cluster::{
     AclOperation, ConfigChange, ConfigOperation, ConfigResource, find_duplicates,
 };
 use corelog_front::Reply;
 use corelog_front::RequiredAcls;
-use corelog_front::kafka::handlers::admin::{change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::change_metadata;
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_front::operation::{AuthorizationResult, PendingChangeLog};
@@ -163,14 +163,14 @@ async fn alter_resources(
 
     let resources = collect_valid(&parts);
     let count = resources.len();
-    let request = AdminRequest::AlterConfigs {
+    let request = admin_requests::AlterConfigs {
         resources,
         replace,
         validate_only,
     };
     let mut outcomes = merge_outcomes(
         parts,
-        change_metadata(call, request, CONTROLLER_TIMEOUT, count, expect_done).await,
+        change_metadata(call, request, CONTROLLER_TIMEOUT, count).await,
     )
     .into_iter();
 

@@ -2,12 +2,12 @@
 //! partitions.
 
 use corelog_base::{MirrorPartitionStatus, MirrorTarget, TopicId};
-use corelog_broker::{AdminRequest, Error};
+use corelog_broker::{AdminRequest, Error, admin_requests};
 use corelog_cluster::AclOperation::{Alter, ClusterAction};
 use corelog_cluster::{MirrorRequest, ResourceType};
 use corelog_front::Reply;
 use corelog_front::RequiredAcls;
-use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes, resolve_partition_key};
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
@@ -178,17 +178,10 @@ async fn submit_to_controller(
 
     let valid = collect_valid(&parts);
     let count = valid.len();
-    let admin_request = AdminRequest::Mirror(valid);
+    let admin_request = admin_requests::Mirror(valid);
     let outcomes = merge_outcomes(
         parts,
-        change_metadata(
-            call,
-            admin_request,
-            admin_timeout(timeout_ms),
-            count,
-            expect_done,
-        )
-        .await,
+        change_metadata(call, admin_request, admin_timeout(timeout_ms), count).await,
     );
 
     quota.charge(&outcomes);

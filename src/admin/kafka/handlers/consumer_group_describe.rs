@@ -1,5 +1,6 @@
 //! ConsumerGroupDescribe (KIP-848).
 
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, GroupReply, GroupRequest, TopicPartitions,
 };
@@ -28,13 +29,10 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         let reply = send_group_request(
             call,
             group,
-            GroupRequest::DescribeConsumer(group.to_owned()),
+            group_requests::DescribeConsumer(group.to_owned()),
         )
         .await;
-        let described = reply.and_then(|reply| {
-            let GroupReply::DescribedConsumer(described) = reply else {
-                unreachable!("a describe request gets a description")
-            };
+        let described = reply.and_then(|described| {
             call.authorizer()
                 .authorize_topics(described.members.iter().flat_map(member_topic_names))?;
             Ok(described)

@@ -1,10 +1,10 @@
 //! CreatePartitions: adds partitions to existing topics.
 
 use corelog_base::NodeId;
-use corelog_broker::AdminRequest;
+use corelog_broker::{AdminRequest, admin_requests};
 use corelog_cluster::{NewPartitions, find_duplicates};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
@@ -36,7 +36,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let quota = mutation_quota::admit(call, &mut parts, request.validate_only);
     let topics = collect_valid(&parts);
     let count = topics.len();
-    let admin_request = AdminRequest::AddPartitions {
+    let admin_request = admin_requests::AddPartitions {
         topics,
         validate_only: request.validate_only,
     };
@@ -45,7 +45,6 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         admin_request,
         admin_timeout(request.timeout_ms),
         count,
-        expect_done,
     )
     .await;
     let outcomes = merge_outcomes(parts, outcomes);

@@ -1,7 +1,7 @@
 //! CreateTopics.
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_broker::{AdminReply, AdminRequest, CreatedTopic};
+use corelog_broker::{AdminReply, AdminRequest, CreatedTopic, admin_requests};
 use corelog_cluster::{AclOperation, DescribedConfig, ResourceType, TopicSpec, find_duplicates};
 use corelog_front::Reply;
 use corelog_front::RequiredAcls;
@@ -36,7 +36,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .collect();
 
     let quota = mutation_quota::admit(call, &mut parts, request.validate_only);
-    let admin_request = AdminRequest::CreateTopics {
+    let admin_request = admin_requests::CreateTopics {
         topics: collect_valid(&parts),
         validate_only: request.validate_only,
     };
@@ -46,10 +46,6 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         admin_request,
         admin_timeout(request.timeout_ms),
         count,
-        |reply| match reply {
-            AdminReply::Created(outcomes) => outcomes,
-            _ => unreachable!("the reply to CreateTopics lists the created topics"),
-        },
     )
     .await;
     let outcomes = merge_outcomes(parts, outcomes);

@@ -1,5 +1,6 @@
 //! DeleteGroups.
 
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::GroupRequest;
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::{reply_error_code, send_group_request};
@@ -19,7 +20,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     for group_id in request.groups_names.iter() {
         let error_code = match delete_share_state(call, group_id).await {
             Ok(()) => reply_error_code(
-                &send_group_request(call, group_id, GroupRequest::Delete(group_id.to_owned()))
+                &send_group_request(call, group_id, group_requests::Delete(group_id.to_owned()))
                     .await,
             ),
             Err(code) => code,

@@ -1,10 +1,10 @@
 //! DeleteTopics, by name or by id.
 
 use corelog_base::TopicId;
-use corelog_broker::{AdminRequest, Error};
+use corelog_broker::{AdminRequest, Error, admin_requests};
 use corelog_cluster::find_duplicates;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
@@ -59,13 +59,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let quota = mutation_quota::admit(call, &mut parts, false);
     let valid_ids = collect_valid(&parts);
     let count = valid_ids.len();
-    let admin_request = AdminRequest::DeleteTopics(valid_ids);
+    let admin_request = admin_requests::DeleteTopics(valid_ids);
     let outcomes = change_metadata(
         call,
         admin_request,
         admin_timeout(request.timeout_ms),
         count,
-        expect_done,
     )
     .await;
     let outcomes = merge_outcomes(parts, outcomes);

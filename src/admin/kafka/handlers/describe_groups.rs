@@ -1,5 +1,6 @@
 //! DescribeGroups: classic groups.
 
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{ClassicGroupDescription, GroupReply, GroupRequest};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::authorized_operations;
@@ -15,14 +16,9 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 
     let mut outcomes = Vec::new();
     for group in request.groups.iter() {
-        let reply = send_group_request(call, group, GroupRequest::Describe(group.to_owned())).await;
-        outcomes.push((
-            group,
-            reply.map(|reply| match reply {
-                GroupReply::Described(described) => described,
-                _ => unreachable!("a describe request gets a description"),
-            }),
-        ));
+        let reply =
+            send_group_request(call, group, group_requests::Describe(group.to_owned())).await;
+        outcomes.push((group, reply));
     }
 
     let include_operations = request.include_authorized_operations;

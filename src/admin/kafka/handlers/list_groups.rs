@@ -2,7 +2,9 @@
 
 use corelog_cluster::ResourceType;
 use corelog_coordinator::groups::{GroupOverview, GroupReply, GroupRequest, ListGroupsFilter};
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, coordinator_requests, group_requests,
+};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_to_local_coordinators;
 use corelog_front::kafka::{KafkaCall, MalformedRequest};
@@ -17,17 +19,15 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         states: request.states_filter.iter().map(str::to_owned).collect(),
         types: request.types_filter.iter().map(str::to_owned).collect(),
     };
-    let list = CoordinatorRequest::Group(GroupRequest::List(list));
-    let (replies, error_code) =
-        send_to_local_coordinators(call, CoordinatorKind::Groups, &list).await;
+    let (replies, error_code) = send_to_local_coordinators(
+        call,
+        CoordinatorKind::Groups,
+        coordinator_requests::Group,
+        group_requests::List(list),
+    )
+    .await;
 
-    let mut listed: Vec<GroupOverview> = replies
-        .into_iter()
-        .flat_map(|reply| match reply {
-            CoordinatorReply::Group(GroupReply::Listed(listed)) => listed,
-            _ => unreachable!("a list request gets a list of groups"),
-        })
-        .collect();
+    let mut listed: Vec<GroupOverview> = replies.into_iter().flatten().collect();
     call.context.broker.image(|image| {
         listed.retain(|entry| {
             call.authorizer()

@@ -6,7 +6,9 @@ use corelog_coordinator::transactions::{
     DescribeTxnParams, ListTxnsFilter, TXN_STATE_NAMES, TxnDescription, TxnOverview, TxnReply,
     TxnRequest,
 };
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, coordinator_requests, txn_requests,
+};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_to_local_coordinators;
 use corelog_front::kafka::{KafkaCall, MalformedRequest};
@@ -39,17 +41,19 @@ pub(in super::super) async fn list(call: &KafkaCall) -> Result<Reply, MalformedR
 
     // A filter with only unknown states matches nothing, whereas an empty filter matches all.
     let matches_nothing = valid_states.is_empty() && !unknown_states.is_empty();
-    let list = CoordinatorRequest::Transaction(TxnRequest::List(list));
     let (replies, error_code) = if matches_nothing {
         (Vec::new(), ErrorCode::NONE)
     } else {
-        send_to_local_coordinators(call, CoordinatorKind::Transactions, &list).await
+        send_to_local_coordinators(
+            call,
+            CoordinatorKind::Transactions,
+            coordinator_requests::Transaction,
+            txn_requests::List(list),
+        )
+        .await
     };
 
-    let listed = replies.into_iter().flat_map(|reply| match reply {
-        CoordinatorReply::Transaction(TxnReply::Listed(listed)) => listed,
-        _ => unreachable!("a list request gets a list of transactions"),
-    });
+    let listed = replies.into_iter().flatten();
     let listed: Vec<TxnOverview> = call.context.broker.image(|image| {
         let authorizer = call.authorizer();
         let resource_type = ResourceType::TransactionalId;
@@ -99,13 +103,11 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
 async fn describe_transaction(call: &KafkaCall, id: &str) -> Result<TxnDescription, ErrorCode> {
     call.authorizer().authorize_transactional_id(id)?;
 
-    let describe = TxnRequest::Describe(DescribeTxnParams {
+    let describe = txn_requests::Describe(DescribeTxnParams {
         transactional_id: id.to_owned(),
     });
     let reply = send_transaction_request(&call.context.broker, id, describe).await;
-    let TxnReply::Described(mut described) = reply.map_err(coordinator_error_code)? else {
-        unreachable!("a describe request gets a description")
-    };
+    let mut described = reply.map_err(coordinator_error_code)?;
 
     call.context.broker.image(|image| {
         let authorizer = call.authorizer();

@@ -1,8 +1,9 @@
 //! MirrorOffsets: reads a group's offsets with their authors, or passes the mirror's conditional
 //! writes to the coordinator.
 
-use corelog_base::Offset;
+use corelog_base::{Offset, TypedRequest};
 use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, ResourceType};
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
     GroupReply, GroupRequest, MirrorGroupView, MirrorWrite, NoteChange, OffsetChange,
 };
@@ -19,45 +20,54 @@ use corelog_wire::kafka::{
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MirrorOffsetsRequest::decode(call.version, call.body())?;
 
-    let reply = send_to_coordinator(call, &request).await;
-    let response = match &reply {
-        Ok(GroupReply::MirrorView(view)) => visible_offsets_response(call, view),
-        Ok(GroupReply::MirrorWritten { skipped_count }) => MirrorOffsetsResponse {
-            skipped_count: u32::try_from(*skipped_count).unwrap_or(u32::MAX),
+    let reply = read_or_write(call, &request).await;
+    Ok(reply.unwrap_or_else(|error_code| {
+        call.reply(&MirrorOffsetsResponse {
+            error_code,
             ..Default::default()
-        },
-        Ok(_) => unreachable!("the mirror's requests have their own replies"),
-        Err(code) => MirrorOffsetsResponse {
-            error_code: *code,
-            ..Default::default()
-        },
-    };
-    Ok(call.reply(&response))
+        })
+    }))
 }
 
-/// Authorizes and validates a MirrorOffsets request, and sends it to the group's coordinator as a
-/// read or a write.
-async fn send_to_coordinator(
+/// Authorizes and validates a MirrorOffsets request, and executes it as a read or a write.
+async fn read_or_write(
     call: &KafkaCall,
     request: &MirrorOffsetsRequest<'_>,
-) -> Result<GroupReply, ErrorCode> {
-    call.authorizer().authorize_group(request.group_id)?;
+) -> Result<Reply, ErrorCode> {
+    let group = request.group_id;
+    call.authorizer().authorize_group(group)?;
 
-    let group_request = match request.commits.len() + request.notes.len() {
-        0 => GroupRequest::MirrorRead(request.group_id.to_owned()),
-        1..=MirrorOffsetsRequest::PARTS_MAX => {
-            GroupRequest::MirrorWrite(parse_write(call, request)?)
+    match request.commits.len() + request.notes.len() {
+        0 => {
+            let read = group_requests::MirrorRead(group.to_owned());
+            let view = send_to_coordinator(call, group, read).await?;
+            Ok(call.reply(&visible_offsets_response(call, &view)))
         }
-        _ => return Err(ErrorCode::INVALID_REQUEST),
-    };
+        1..=MirrorOffsetsRequest::PARTS_MAX => {
+            let write = group_requests::MirrorWrite(parse_write(call, request)?);
+            let skipped_count = send_to_coordinator(call, group, write).await?;
+            Ok(call.reply(&MirrorOffsetsResponse {
+                skipped_count: u32::try_from(skipped_count).unwrap_or(u32::MAX),
+                ..Default::default()
+            }))
+        }
+        _ => Err(ErrorCode::INVALID_REQUEST),
+    }
+}
 
+/// Sends a request of the mirror to the group's coordinator, if the feature level allows it.
+async fn send_to_coordinator<R: TypedRequest<GroupRequest>>(
+    call: &KafkaCall,
+    group: &str,
+    request: R,
+) -> Result<R::Reply, ErrorCode> {
     let broker = &call.context.broker;
     if broker.image(|image| image.feature_level()) < LEVEL_OF_MIRROR_FACTS {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
 
     confirm_topic_names(broker).await?;
-    send_group_request(call, request.group_id, group_request).await
+    send_group_request(call, group, request).await
 }
 
 /// Converts the request's commits and notes for the coordinator. Fails as a whole if a topic is

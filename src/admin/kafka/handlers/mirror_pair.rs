@@ -1,12 +1,12 @@
 //! MirrorPair: changes and describes the patterns, exclusions and source settings of mirrors.
 
 use corelog_base::{MirrorExclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
-use corelog_broker::{AdminRequest, Error};
+use corelog_broker::{AdminRequest, Error, admin_requests};
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Describe};
 use corelog_cluster::{
     LEVEL_OF_MIRROR_FACTS, MirrorRequest, PAIR_PATTERNS_BYTES_MAX, ResourceType,
 };
-use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_front::{Reply, RequiredAcls};
@@ -90,7 +90,7 @@ async fn submit_changes(
     );
     let allowed = collect_valid(&parts);
     let count = allowed.len();
-    let admin_request = AdminRequest::Mirror(allowed);
+    let admin_request = admin_requests::Mirror(allowed);
 
     merge_outcomes(
         parts,
@@ -99,7 +99,6 @@ async fn submit_changes(
             admin_request,
             admin_timeout(request.timeout_ms),
             count,
-            expect_done,
         )
         .await,
     )

@@ -1,5 +1,6 @@
 //! OffsetDelete.
 
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{DeleteOffsets, GroupRequest};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_group_request;
@@ -33,8 +34,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         topics: topics.collect(),
     };
 
-    let reply =
-        send_group_request(call, request.group_id, GroupRequest::DeleteOffsets(delete)).await;
+    let reply = send_group_request(
+        call,
+        request.group_id,
+        group_requests::DeleteOffsets(delete),
+    )
+    .await;
     if let Err(error_code) = reply {
         return Ok(call.reply(&OffsetDeleteResponse {
             error_code,

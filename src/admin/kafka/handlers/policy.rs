@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminRequest, Error};
+use corelog_broker::{AdminRequest, Error, admin_requests};
 use corelog_cluster::{POLICY_PARTS_MAX, PolicyRequest};
-use corelog_front::kafka::handlers::admin::{change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::change_metadata;
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
 use corelog_front::kafka::{ApiError, KafkaCall};
 use corelog_wire::kafka::ErrorCode;
@@ -24,10 +24,9 @@ pub(super) async fn submit_policy_changes<P: Clone>(
     let count = request.part_count();
     let outcomes = change_metadata(
         call,
-        AdminRequest::Policy(request),
+        admin_requests::Policy(request),
         CONTROLLER_TIMEOUT,
         count,
-        expect_done,
     )
     .await;
     merge_outcomes(parts, outcomes)

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_broker::AdminRequest;
+use corelog_broker::{AdminRequest, admin_requests};
 use corelog_cluster::{MoveReason, NodeState, PartitionMove, PartitionRegistration, Reassignment};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::replicas;
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
@@ -93,18 +93,16 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
     let (partitions, factors) = requested_changes(&request);
     let partition_count = partitions.len();
     let topic_count = factors.len();
-    let admin_request = AdminRequest::Reassign {
+    let admin_request = admin_requests::Reassign {
         partitions,
         keeps_replication_factor: !request.allow_replication_factor_change,
     };
-    let move_results =
-        change_metadata(call, admin_request, timeout, partition_count, expect_done).await;
+    let move_results = change_metadata(call, admin_request, timeout, partition_count).await;
     let factor_results = change_metadata(
         call,
-        AdminRequest::SetReplicationFactor(factors),
+        admin_requests::SetReplicationFactor(factors),
         timeout,
         topic_count,
-        expect_done,
     )
     .await;
 
@@ -210,8 +208,8 @@ async fn set_node_state(
     };
 
     let node = NodeId(requested.node_id);
-    let request = AdminRequest::SetNodeState { node, state };
-    let outcomes = change_metadata(call, request, timeout, 1, expect_done).await;
+    let request = admin_requests::SetNodeState { node, state };
+    let outcomes = change_metadata(call, request, timeout, 1).await;
     let error = outcomes.into_iter().find_map(Result::err);
     error.map_or(Ok(()), |error| Err(error.into()))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use corelog_base::{Offset, TopicId};
 use corelog_cluster::ResourceType;
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::GroupRequest;
 use corelog_coordinator::shares::{ShareStateReply, ShareStateRequest};
 use corelog_front::Reply;
@@ -210,7 +211,7 @@ async fn register_partitions(
         );
     }
 
-    let group_request = GroupRequest::InitSharePartitions {
+    let group_request = group_requests::InitSharePartitions {
         group: request.group_id.to_owned(),
         partitions: valid_partitions,
     };
@@ -358,7 +359,7 @@ pub(super) async fn delete_topic_share_state(
         .await?;
     }
 
-    let request = GroupRequest::RemoveShareTopic {
+    let request = group_requests::RemoveShareTopic {
         group: group.to_owned(),
         topic,
     };

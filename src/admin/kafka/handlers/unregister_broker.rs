@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use corelog_base::NodeId;
-use corelog_broker::{AdminRequest, Error};
+use corelog_broker::{AdminRequest, Error, admin_requests};
 use corelog_cluster::NodeState;
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::change_metadata;
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
@@ -32,8 +32,8 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 /// Has the controller mark `node` as leaving the cluster.
 async fn start_node_removal(call: &KafkaCall, node: NodeId) -> Result<(), ApiError> {
     let state = NodeState::Leaving;
-    let request = AdminRequest::SetNodeState { node, state };
-    let outcomes = change_metadata(call, request, CONTROLLER_TIMEOUT, 1, expect_done).await;
+    let request = admin_requests::SetNodeState { node, state };
+    let outcomes = change_metadata(call, request, CONTROLLER_TIMEOUT, 1).await;
 
     let is_registered = || {
         call.context

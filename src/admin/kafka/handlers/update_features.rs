@@ -1,9 +1,9 @@
 //! UpdateFeatures. Only the cluster's feature level and the scope of ACLs can change.
 
-use corelog_broker::{AdminRequest, Error};
+use corelog_broker::{AdminRequest, Error, admin_requests};
 use corelog_cluster::{ACL_SCOPE_FEATURE, AclScope, ErrorKind, LEVEL_FEATURE};
 use corelog_front::Reply;
-use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata, expect_done};
+use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::api_versions::finalized_feature_level;
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_wire::kafka::{
@@ -69,18 +69,11 @@ async fn apply_feature_update(
         return refused("the feature level can't be disabled");
     };
 
-    let admin_request = AdminRequest::FinalizeFeatureLevel {
+    let admin_request = admin_requests::FinalizeFeatureLevel {
         level: requested,
         validate_only: request.validate_only,
     };
-    let outcomes = change_metadata(
-        call,
-        admin_request,
-        admin_timeout(request.timeout_ms),
-        1,
-        expect_done,
-    )
-    .await;
+    let outcomes = change_metadata(call, admin_request, admin_timeout(request.timeout_ms), 1).await;
     match outcomes.into_iter().collect::<Result<(), Error>>() {
         Err(Error::Cluster(error)) if error.kind == ErrorKind::InvalidRequest => {
             refused(&error.message)
@@ -118,15 +111,9 @@ async fn set_acl_scope(
         ),
         (Some(current), _) if current != scope && !request.validate_only => {
             let admin_request =
-                AdminRequest::Policy(broker.image(|image| image.acl_scope_request(scope)));
-            let outcomes = change_metadata(
-                call,
-                admin_request,
-                admin_timeout(request.timeout_ms),
-                1,
-                expect_done,
-            )
-            .await;
+                admin_requests::Policy(broker.image(|image| image.acl_scope_request(scope)));
+            let outcomes =
+                change_metadata(call, admin_request, admin_timeout(request.timeout_ms), 1).await;
             Ok(outcomes.into_iter().collect::<Result<(), Error>>()?)
         }
         _ => Ok(()),

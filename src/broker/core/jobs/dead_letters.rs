@@ -9,14 +9,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use corelog_base::{Offset, PartitionIndex};
+use corelog_base::{Offset, PartitionIndex, TypedRequest};
 use corelog_cluster::{ErrorKind, MetadataImage, TopicSpec};
 use corelog_coordinator::CoordinatorEvent;
 use corelog_coordinator::shares::{DeadLetter, DeadLetters, SharePartitionKey};
 
 use super::markers::notify_coordinator;
-use crate::api::PartitionKey;
 use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::{PartitionKey, admin_requests};
 use crate::coordinators::{DeadLetterDestination, OriginalBatches, partition_label};
 use crate::core::controller;
 use crate::core::core::Core;
@@ -147,15 +147,12 @@ async fn prepare_topic(core: &Rc<Core>, key: &SharePartitionKey) -> Result<DeadL
         other => return Ok(other),
     };
 
-    let request = AdminRequest::CreateTopics {
+    let request = admin_requests::CreateTopics {
         topics: vec![topic],
         validate_only: false,
     };
-    let AdminReply::Created(outcomes) =
-        controller::send_admin_request(core, request, CREATE_WAIT_MAX).await?
-    else {
-        unreachable!("a request to create topics gets the created topics as its reply")
-    };
+    let reply = controller::send_admin_request(core, request.into_enum(), CREATE_WAIT_MAX).await?;
+    let outcomes = admin_requests::CreateTopics::unpack_reply(reply);
 
     match outcomes.into_iter().find_map(Result::err) {
         None => Ok(current_plan()),

@@ -46,7 +46,10 @@ pub(super) async fn read_from_learners(
         from: lost.end,
         batches: Vec::new(),
     };
-    if core.shard.with(|shard| shard.learners(group).is_empty()) {
+    if core
+        .shard
+        .with(|shard| shard.rescue_learners(group).is_empty())
+    {
         return Ok(earliest);
     }
 
@@ -90,7 +93,7 @@ async fn read_from_any_learner(
     wanted: Range<Offset>,
 ) -> Result<Vec<LearnerBatch>, CoordinatorLogError> {
     let mut silent_node = None;
-    for learner in core.shard.with(|shard| shard.learners(group)) {
+    for learner in core.shard.with(|shard| shard.rescue_learners(group)) {
         if core.is_shutting_down() {
             return Err(CoordinatorLogError::Stopping);
         }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_base::BucketLocation;
+use corelog_base::{BucketLocation, TypedRequest};
 use corelog_cluster::{OwnerToken, TierChange, TierRequest};
 use corelog_tier::{Bucket, ListDepth, OWNER_DIRECTORY, owner_key, parse_owner_key};
 
@@ -11,6 +11,7 @@ use super::requests::{BucketListing, delete_keys};
 use super::retries::with_retries;
 use crate::TierCommandError;
 use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::admin_requests;
 use crate::core::controller::send_admin_request;
 use crate::core::core::Core;
 use crate::core::permit::wait_for_permit;
@@ -89,17 +90,14 @@ impl<'a> ClusterPrefix<'a> {
 
     /// Commits a change through the controller.
     pub(super) async fn commit(&self, change: TierChange) -> PrefixResult<()> {
-        let request = AdminRequest::Tier(Box::new(TierRequest {
+        let request = admin_requests::Tier(Box::new(TierRequest {
             expected_location: self.recorded_location.clone(),
             change,
         }));
 
-        match Box::pin(send_admin_request(self.core, request, COMMIT_WAIT_MAX)).await? {
-            AdminReply::Done(outcomes) => {
-                Ok(outcomes.into_iter().collect::<crate::Result<()>>()?)
-            }
-            _ => unreachable!("a change of the tier's metadata gets one outcome"),
-        }
+        let reply = send_admin_request(self.core, request.into_enum(), COMMIT_WAIT_MAX);
+        let outcomes = admin_requests::Tier::unpack_reply(Box::pin(reply).await?);
+        Ok(outcomes.into_iter().collect::<crate::Result<()>>()?)
     }
 
     /// Returns the tokens in this node's metadata, oldest first.

@@ -20,6 +20,7 @@ use crate::remote::{Call, Frame};
 use crate::status::tier_owner::{Ownership, PrefixUse};
 use crate::step::low_disk::{DropEnds, LowDiskRequest, SpaceReport};
 use crate::step::message::{ShardReply, ShardRequest};
+use crate::step::shard_requests;
 use crate::view::View;
 
 /// The time between two rounds, and the longest wait for a core.
@@ -146,9 +147,9 @@ async fn collect_reports(core: &Rc<Core>, prefix_use: PrefixUse, bytes: u64) -> 
 
 /// Returns a core's reply, or an empty report if it doesn't respond.
 async fn call_core(core: &Rc<Core>, core_id: CoreId, request: LowDiskRequest) -> SpaceReport {
-    let request = ShardRequest::LowDisk(request);
+    let request = shard_requests::LowDisk(request);
     match core.call(core_id, request, ROUND_INTERVAL).await {
-        Ok(ShardReply::LowDisk(report)) => *report,
-        _ => SpaceReport::default(),
+        Ok(report) => *report,
+        Err(_) => SpaceReport::default(),
     }
 }

@@ -11,6 +11,7 @@ use super::cluster_prefix::{ClusterPrefix, PrefixResult};
 use crate::core::core::Core;
 use crate::status::tier_owner::{OwnerCheck, OwnerStatus, OwnerTask, Ownership};
 use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::shard_requests;
 
 /// How often a task looks whether this node has become the controller, or has ceased to be.
 const CONTROLLER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,9 +49,9 @@ pub(crate) async fn is_probation_over(core: &Rc<Core>) -> bool {
 
 /// Returns whether the node's last check of the tokens has failed, or none has ended yet.
 pub(super) async fn has_failed_check(core: &Rc<Core>) -> bool {
-    let request = ShardRequest::TierOwnership(None);
+    let request = shard_requests::TierOwnership(None);
     let reply = core.call(METADATA_CORE, request, STATUS_WAIT_MAX).await;
-    matches!(reply, Ok(ShardReply::TierOwnership(Ownership::Unchecked)))
+    matches!(reply, Ok(Ownership::Unchecked))
 }
 
 /// Deletes the foreign tokens: see [`crate::Broker::claim_tier`].
@@ -174,7 +175,7 @@ async fn check_tokens(core: &Rc<Core>) -> OwnerCheck {
 
 /// Passes a check, if any, to the metadata core. Returns whether the node is the owner after it.
 async fn exchange_ownership(core: &Rc<Core>, check: Option<OwnerCheck>) -> bool {
-    let request = ShardRequest::TierOwnership(check.map(Box::new));
+    let request = shard_requests::TierOwnership(check.map(Box::new));
     let reply = core.call(METADATA_CORE, request, STATUS_WAIT_MAX).await;
-    matches!(reply, Ok(ShardReply::TierOwnership(Ownership::Owner)))
+    matches!(reply, Ok(Ownership::Owner))
 }

@@ -1,10 +1,10 @@
 //! AddPartitionsToTxn. Clients send one transaction per request. From version 4 on, brokers send
 //! many.
 
-use corelog_coordinator::ProducerIdAndEpoch;
 use corelog_coordinator::transactions::{
     AddPartitionsParams, TxnPartitionSet, TxnProtocol, TxnReply, TxnRequest, VerifyPartitionsParams,
 };
+use corelog_coordinator::{ProducerIdAndEpoch, txn_requests};
 use corelog_wire::kafka::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult, Array,
@@ -139,7 +139,7 @@ async fn add_partitions(
     let added = send_transaction_request(
         &call.context.broker,
         transactional_id,
-        TxnRequest::AddPartitions(add),
+        txn_requests::AddPartitions(add),
     )
     .await;
     let code = added.map_or_else(coordinator_error_code, |_| ErrorCode::NONE);
@@ -168,12 +168,11 @@ async fn verify_partitions(
     let outcomes = match send_transaction_request(
         &call.context.broker,
         transactional_id,
-        TxnRequest::Verify(verify),
+        txn_requests::Verify(verify),
     )
     .await
     {
-        Ok(TxnReply::Partitions(outcomes)) => outcomes,
-        Ok(_) => unreachable!("expected a reply with one outcome per partition"),
+        Ok(outcomes) => outcomes,
         Err(error) => vec![Err(error); count],
     };
     outcomes.into_iter().map(outcome_code).collect()

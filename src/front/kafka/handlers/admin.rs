@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use corelog_base::TypedRequest;
 use corelog_broker::{AdminReply, AdminRequest, Outcomes};
 
 use super::super::call::KafkaCall;
-pub use crate::operation::expect_done;
 
 /// The shortest timeout of a metadata change, even if the client requests less. A commit takes one
 /// or two flushes.
@@ -24,17 +24,9 @@ pub fn admin_timeout(timeout_ms: i32) -> Duration {
 /// outcome per part. See [`crate::operation::change_metadata`].
 pub async fn change_metadata<T>(
     call: &KafkaCall,
-    request: AdminRequest,
+    request: impl TypedRequest<AdminRequest, Reply = Outcomes<T>>,
     timeout: Duration,
     part_count: usize,
-    extract_outcomes: impl FnOnce(AdminReply) -> Outcomes<T>,
 ) -> Outcomes<T> {
-    crate::operation::change_metadata(
-        &call.authorizer(),
-        request,
-        timeout,
-        part_count,
-        extract_outcomes,
-    )
-    .await
+    crate::operation::change_metadata(&call.authorizer(), request, timeout, part_count).await
 }

@@ -1,5 +1,6 @@
 //! Helpers for the handlers of the group APIs.
 
+use corelog_base::{RequestEnum, TypedRequest};
 use corelog_broker::PartitionKey;
 use corelog_coordinator::groups::{GroupReply, GroupRequest, MemberIdentity};
 use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error};
@@ -10,29 +11,37 @@ use super::super::error::coordinator_error_code;
 use crate::operation::groups::{self, COORDINATOR_TIMEOUT};
 
 /// Checks the group's ACLs, sends a request to its coordinator, and returns the reply.
-pub async fn send_group_request(
+pub async fn send_group_request<R: TypedRequest<GroupRequest>>(
     call: &KafkaCall,
     group: &str,
-    request: GroupRequest,
-) -> Result<GroupReply, ErrorCode> {
+    request: R,
+) -> Result<R::Reply, ErrorCode> {
     groups::authorize_and_send(&call.authorizer(), group, request).await
 }
 
 /// Sends a request to every coordinator of a kind on this node. Returns their replies, and the last
-/// error or `NONE`.
-pub async fn send_to_local_coordinators(
+/// error or `NONE`. `address` wraps the request for that kind of coordinator.
+pub async fn send_to_local_coordinators<E, A, R>(
     call: &KafkaCall,
     kind: CoordinatorKind,
-    request: &CoordinatorRequest,
-) -> (Vec<CoordinatorReply>, ErrorCode) {
+    address: fn(E) -> A,
+    request: R,
+) -> (Vec<R::Reply>, ErrorCode)
+where
+    E: RequestEnum + Clone,
+    A: TypedRequest<CoordinatorRequest, Reply = E::ReplyEnum>,
+    R: TypedRequest<E>,
+{
+    let request = request.into_enum();
     let broker = &call.context.broker;
     let mut replies = Vec::new();
     let mut last_error = ErrorCode::NONE;
 
     for partition in broker.coordinator_partitions(kind) {
-        let pending = broker.call_coordinator_at(partition, request.clone(), COORDINATOR_TIMEOUT);
+        let pending =
+            broker.call_coordinator_at(partition, address(request.clone()), COORDINATOR_TIMEOUT);
         match pending.await {
-            Ok(reply) => replies.push(reply),
+            Ok(reply) => replies.push(R::unpack_reply(reply)),
             // The result would lack this partition's entries, so the client must retry.
             Err(Error::NotCoordinator) if may_coordinate(call, partition) => {
                 last_error = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
@@ -71,9 +80,9 @@ fn may_coordinate(call: &KafkaCall, key: PartitionKey) -> bool {
 }
 
 /// Returns the error code of a request that succeeds or fails as a whole.
-pub fn reply_error_code(reply: &Result<GroupReply, ErrorCode>) -> ErrorCode {
+pub fn reply_error_code(reply: &Result<(), ErrorCode>) -> ErrorCode {
     match reply {
-        Ok(_) => ErrorCode::NONE,
+        Ok(()) => ErrorCode::NONE,
         Err(code) => *code,
     }
 }

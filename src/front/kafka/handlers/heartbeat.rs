@@ -1,5 +1,6 @@
 //! Heartbeat of a member of a classic group.
 
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{ClassicHeartbeat, GroupRequest};
 use corelog_wire::kafka::{HeartbeatRequest, HeartbeatResponse};
 
@@ -20,7 +21,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     };
 
     let reply =
-        send_group_request(call, request.group_id, GroupRequest::Heartbeat(heartbeat)).await;
+        send_group_request(call, request.group_id, group_requests::Heartbeat(heartbeat)).await;
     Ok(call.reply(&HeartbeatResponse {
         error_code: reply_error_code(&reply),
         ..Default::default()

@@ -2,6 +2,8 @@
 //! coordinator owns the decoded request.
 
 use bytes::Bytes;
+use corelog_coordinator::group_requests;
+use corelog_coordinator::group_requests::JoinReply;
 use corelog_coordinator::groups::{
     GroupReply, GroupRequest, JoinCapabilities, JoinGroupParams, JoinGroupResult,
 };
@@ -57,13 +59,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         ..Default::default()
     };
 
-    let reply = send_group_request(call, request.group_id, GroupRequest::Join(join)).await;
+    let reply = send_group_request(call, request.group_id, group_requests::Join(join)).await;
     Ok(match reply {
-        Ok(GroupReply::Joined(joined)) => call.reply(&build_response(&joined)),
-        Ok(GroupReply::MemberIdRequired(id)) => {
+        Ok(JoinReply::Joined(joined)) => call.reply(&build_response(&joined)),
+        Ok(JoinReply::MemberIdRequired(id)) => {
             call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id))
         }
-        Ok(_) => unreachable!("unexpected reply to JoinGroup"),
         Err(code) => call.reply(&error_response(code, request.member_id)),
     })
 }

@@ -1,5 +1,6 @@
 //! LeaveGroup: one member, or since version 3 many.
 
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{GroupRequest, LeaveGroupParams, MemberToRemove};
 use corelog_wire::kafka::{
     ErrorCode, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
@@ -32,7 +33,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         group: request.group_id.to_owned(),
         members: members.collect(),
     };
-    let reply = send_group_request(call, request.group_id, GroupRequest::Leave(leave)).await;
+    let reply = send_group_request(call, request.group_id, group_requests::Leave(leave)).await;
 
     // If the group doesn't exist, each member is reported as unknown. Other errors apply to the
     // whole request.

@@ -1,6 +1,7 @@
 //! OffsetCommit: topics by name, or since version 10 by id.
 
 use corelog_base::{LeaderEpoch, Offset};
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{CommitPartition, GroupRequest, OffsetCommitParams};
 use corelog_wire::kafka::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -55,13 +56,12 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     };
 
     let is_from_mirror = commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID;
-    let group_request = if is_from_mirror {
-        GroupRequest::MirrorCommit(commit)
-    } else {
-        GroupRequest::Commit(commit)
-    };
+    let group = request.group_id;
     let reply = match names_confirmed {
-        Ok(()) => send_group_request(call, request.group_id, group_request).await,
+        Ok(()) if is_from_mirror => {
+            send_group_request(call, group, group_requests::MirrorCommit(commit)).await
+        }
+        Ok(()) => send_group_request(call, group, group_requests::Commit(commit)).await,
         Err(code) => Err(code),
     };
 

@@ -1,9 +1,9 @@
 //! ShareGroupHeartbeat and ShareGroupDescribe (KIP-932).
 
-use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
     GroupReply, GroupRequest, ShareGroupDescription, ShareHeartbeat, ShareMemberDescription,
 };
+use corelog_coordinator::{Error, group_requests};
 use corelog_wire::kafka::{
     DescribedShareGroup, ErrorCode, ShareGroupDescribeAssignment, ShareGroupDescribeMember,
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupDescribeTopicPartitions,
@@ -49,10 +49,9 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
     // The coordinator's error carries no reason, so determine the reason before the heartbeat is
     // moved.
     let validation_error = heartbeat.validation_error();
-    let group_request = GroupRequest::ShareHeartbeat(Box::new(heartbeat));
+    let group_request = group_requests::ShareHeartbeat(Box::new(heartbeat));
     let reply = match send_to_coordinator(&call.context.broker, group, group_request).await {
-        Ok(GroupReply::Heartbeat(reply)) => reply,
-        Ok(_) => unreachable!("unexpected reply to a share heartbeat"),
+        Ok(reply) => reply,
         Err(error) => {
             let message = match validation_error {
                 Some(reason) if error == Error::InvalidRequest => reason.to_owned(),
@@ -133,10 +132,7 @@ pub async fn describe_share_group(
     call: &KafkaCall,
     group: &str,
 ) -> Result<ShareGroupDescription, ErrorCode> {
-    match send_group_request(call, group, GroupRequest::DescribeShare(group.to_owned())).await? {
-        GroupReply::DescribedShare(described) => Ok(described),
-        _ => unreachable!("expected the description of a share group"),
-    }
+    send_group_request(call, group, group_requests::DescribeShare(group.to_owned())).await
 }
 
 /// Returns the names of a member's subscribed and assigned topics. A deleted topic has no name, and

@@ -10,7 +10,9 @@ use corelog_coordinator::shares::{
     AcknowledgeParams, AcknowledgedRange, ConnectionId, SharePartitionKey, ShareStateReply,
     ShareStateRequest,
 };
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
+use corelog_coordinator::{
+    CoordinatorKind, CoordinatorReply, CoordinatorRequest, coordinator_requests,
+};
 use corelog_wire::kafka::{AcknowledgementBatch, Array, ErrorCode};
 
 use super::super::call::KafkaCall;
@@ -77,7 +79,7 @@ pub async fn send_share_request(
     let coordinator_key = key.coordinator_key();
 
     loop {
-        let attempt = CoordinatorRequest::Share(request.clone());
+        let attempt = coordinator_requests::Share(request.clone());
         let pending = broker.call_coordinator(
             CoordinatorKind::ShareState,
             &coordinator_key,
@@ -85,8 +87,7 @@ pub async fn send_share_request(
             COORDINATOR_TIMEOUT,
         );
         let code = match pending.await {
-            Ok(CoordinatorReply::Share(reply)) => return Ok(reply),
-            Ok(_) => unreachable!("unexpected reply from a share coordinator"),
+            Ok(reply) => return Ok(reply),
             Err(error) => coordinator_error_code(error),
         };
 

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::CollectTree;
-use corelog_broker::{AdminReply, AdminRequest};
+use corelog_broker::{AdminReply, AdminRequest, admin_requests};
 use corelog_cluster::{StreamsSettings, TopicSpec};
-use corelog_coordinator::Error;
 use corelog_coordinator::groups::{
     EndpointPartitions, GroupReply, GroupRequest, InternalTopic, StreamsCondition,
     StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult, StreamsMemberDescription,
     StreamsTask, Subtopology, TaskAssignment, Topology, task_ids,
 };
+use corelog_coordinator::{Error, group_requests};
 use corelog_wire::kafka::{
     Array, DescribedStreamsGroup, DescribedStreamsSubtopology, DescribedStreamsTopology, ErrorCode,
     KeyValue, StreamsEndpoint, StreamsEndpointPartitions, StreamsGroupDescribeAssignment,
@@ -89,10 +89,9 @@ pub(in super::super) async fn heartbeat(call: &KafkaCall) -> Result<Reply, Malfo
     // The coordinator's error carries no reason, so determine the reason before the heartbeat is
     // moved.
     let validation_error = heartbeat.validation_error();
-    let group_request = GroupRequest::StreamsHeartbeat(Box::new(heartbeat));
+    let group_request = group_requests::StreamsHeartbeat(Box::new(heartbeat));
     let mut reply = match send_to_coordinator(&call.context.broker, group, group_request).await {
-        Ok(GroupReply::StreamsHeartbeat(reply)) => reply,
-        Ok(_) => unreachable!("unexpected reply to a streams heartbeat"),
+        Ok(reply) => reply,
         Err(error) => {
             let message = match validation_error {
                 Some(reason) if error == Error::InvalidRequest => reason.to_owned(),
@@ -267,21 +266,11 @@ async fn create_internal_topics(call: &KafkaCall, missing: &[InternalTopic]) -> 
         .enumerate()
         .filter_map(|(index, part)| Some((index, part.ok()?)));
     let (indexes, topics): (Vec<usize>, Vec<TopicSpec>) = admitted.unzip();
-    let request = AdminRequest::CreateTopics {
+    let request = admin_requests::CreateTopics {
         topics,
         validate_only: false,
     };
-    let outcomes = change_metadata(
-        call,
-        request,
-        CREATE_TOPICS_TIMEOUT,
-        indexes.len(),
-        |reply| match reply {
-            AdminReply::Created(outcomes) => outcomes,
-            _ => unreachable!("unexpected reply to the creation of topics"),
-        },
-    )
-    .await;
+    let outcomes = change_metadata(call, request, CREATE_TOPICS_TIMEOUT, indexes.len()).await;
 
     let indexed_outcomes = indexes.into_iter().zip(&outcomes);
     mutations.charge_without_throttling(
@@ -387,14 +376,16 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
 
     let mut results = Vec::new();
     for group in request.group_ids.iter() {
-        let outcome =
-            send_group_request(call, group, GroupRequest::DescribeStreams(group.to_owned())).await;
-        let outcome = outcome.and_then(|reply| {
-            if let GroupReply::DescribedStreams(described) = &reply {
-                call.authorizer()
-                    .authorize_topics(described.topology.iter().flat_map(topology_topic_names))?;
-            }
-            Ok(reply)
+        let outcome = send_group_request(
+            call,
+            group,
+            group_requests::DescribeStreams(group.to_owned()),
+        )
+        .await;
+        let outcome = outcome.and_then(|described| {
+            call.authorizer()
+                .authorize_topics(described.topology.iter().flat_map(topology_topic_names))?;
+            Ok(described)
         });
         results.push((group, outcome));
     }
@@ -413,8 +404,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
             // No description is ever stored, because no heartbeat response requests one.
             topology_description_status: i8::from(request.include_topology_description),
             ..match result {
-                Ok(GroupReply::DescribedStreams(described)) => build_group(described),
-                Ok(_) => unreachable!("expected the description of a streams group"),
+                Ok(described) => build_group(described),
                 Err(code) => build_failed_group(*code),
             }
         });

@@ -1,6 +1,7 @@
 //! SyncGroup: distributes the assignment that the leader of a classic group has computed.
 
 use bytes::Bytes;
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{GroupReply, GroupRequest, SyncGroupParams};
 use corelog_wire::kafka::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
@@ -39,15 +40,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         assignments: assignments.collect(),
     };
 
-    let reply = send_group_request(call, request.group_id, GroupRequest::Sync(sync)).await;
+    let reply = send_group_request(call, request.group_id, group_requests::Sync(sync)).await;
     Ok(match reply {
-        Ok(GroupReply::Synced(synced)) => call.reply(&SyncGroupResponse {
+        Ok(synced) => call.reply(&SyncGroupResponse {
             protocol_type: Some(&synced.protocol_type),
             protocol_name: Some(&synced.protocol),
             assignment: &synced.assignment,
             ..Default::default()
         }),
-        Ok(_) => unreachable!("unexpected reply to SyncGroup"),
         Err(error_code) => call.reply(&SyncGroupResponse {
             error_code,
             ..Default::default()

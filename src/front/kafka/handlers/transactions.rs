@@ -1,6 +1,7 @@
 //! AddOffsetsToTxn and EndTxn.
 
 use corelog_coordinator::transactions::{AddPartitionsParams, TxnProtocol, TxnRequest};
+use corelog_coordinator::txn_requests;
 use corelog_wire::kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, EndTxnRequest, EndTxnResponse, ErrorCode,
 };
@@ -38,7 +39,8 @@ pub(in super::super) async fn add_offsets(call: &KafkaCall) -> Result<Reply, Mal
                 protocol: TxnProtocol::Classic,
                 partitions,
             };
-            send_transaction_request(&call.context.broker, id, TxnRequest::AddPartitions(add)).await
+            send_transaction_request(&call.context.broker, id, txn_requests::AddPartitions(add))
+                .await
         }
         Err(error) => Err(error),
     };

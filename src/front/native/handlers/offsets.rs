@@ -1,6 +1,7 @@
 //! OffsetCommit, TxnOffsetCommit and OffsetFetch: the committed offsets of consumer groups.
 
 use corelog_base::{LeaderEpoch, Offset, TopicId};
+use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{CommitPartition, GroupRequest, OffsetCommitParams};
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::META_BYTES_MAX;
@@ -102,7 +103,7 @@ async fn commit_offsets(
     let reply = groups::authorize_and_send(
         authorizer,
         &request.member.group,
-        GroupRequest::Commit(commit),
+        group_requests::Commit(commit),
     )
     .await?;
     Ok(filter.merge_reply(Ok(reply)))

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes};
+use corelog_base::TypedRequest;
+use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes, admin_requests};
 use corelog_cluster::{TopicImage, TopicSpec};
 use corelog_wire::native::v1::{
     CreateTopicRequest, CreateTopicResponse, DeleteTopicRequest, DeleteTopicResponse,
@@ -12,8 +13,7 @@ use corelog_wire::native::v1::{
 use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
 use crate::operation::{
-    ApiError, MutationCharge, OverQuotaPolicy, PartitionMutation, change_metadata,
-    config_source_id, expect_done,
+    ApiError, MutationCharge, OverQuotaPolicy, PartitionMutation, change_metadata, config_source_id,
 };
 
 /// How long a request waits for its topic to be created or deleted. This normally takes one or two
@@ -50,7 +50,7 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
         ..TopicSpec::default()
     };
 
-    let build_request = |topics| AdminRequest::CreateTopics {
+    let build_request = |topics| admin_requests::CreateTopics {
         topics,
         validate_only: request.dry,
     };
@@ -59,13 +59,8 @@ pub(in super::super) async fn create(call: &NativeCall) -> Result<Reply, Malform
     } else {
         OverQuotaPolicy::Refuse
     };
-    let extract_outcomes = |reply| match reply {
-        AdminReply::Created(outcomes) => outcomes,
-        _ => unreachable!("the reply to CreateTopics is always Created"),
-    };
 
-    let (error, message) =
-        error_fields(submit_mutation(call, spec, policy, build_request, extract_outcomes).await);
+    let (error, message) = error_fields(submit_mutation(call, spec, policy, build_request).await);
     Ok(call.reply(&CreateTopicResponse { error, message }))
 }
 
@@ -90,8 +85,7 @@ pub(in super::super) async fn delete(call: &NativeCall) -> Result<Reply, Malform
                 call,
                 id,
                 OverQuotaPolicy::Refuse,
-                AdminRequest::DeleteTopics,
-                expect_done,
+                admin_requests::DeleteTopics,
             )
             .await
         }
@@ -150,12 +144,15 @@ fn describe_topic(call: &NativeCall, name: &str) -> Result<DescribeTopicResponse
 
 /// Submits one topic creation or deletion within the client's mutation quota. Returns the error, or
 /// `None` on success.
-async fn submit_mutation<M: PartitionMutation, T>(
+async fn submit_mutation<
+    M: PartitionMutation,
+    T,
+    R: TypedRequest<AdminRequest, Reply = Outcomes<T>>,
+>(
     call: &NativeCall,
     mutation: M,
     policy: OverQuotaPolicy,
-    request: impl FnOnce(Vec<M>) -> AdminRequest,
-    outcomes_of: impl FnOnce(AdminReply) -> Outcomes<T>,
+    request: impl FnOnce(Vec<M>) -> R,
 ) -> Option<ApiError> {
     let broker = &call.context.broker;
     let mut parts = [Ok(mutation)];
@@ -168,7 +165,6 @@ async fn submit_mutation<M: PartitionMutation, T>(
                 request(vec![mutation]),
                 CHANGE_TIMEOUT,
                 1,
-                outcomes_of,
             )
             .await;
             outcomes.into_iter().map(|outcome| Ok(outcome?)).collect()
