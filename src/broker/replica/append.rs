@@ -132,6 +132,7 @@ impl PendingBatches {
     /// Removes all pending batches, and returns their appenders. Proposed batches may still commit.
     pub(super) fn drain(&mut self) -> Vec<Appender> {
         self.uncommitted = UncommittedBacklog::default();
+
         let proposed = self.proposed.drain().map(|ack| ack.appender);
         let mut appenders: Vec<Appender> = proposed.collect();
         appenders.extend(self.awaiting_min_isr.drain(..).map(|(_, ack)| ack.appender));
@@ -194,6 +195,7 @@ impl Replica {
         cx: &mut ReplicaContext<'_>,
     ) {
         let is_expired = |appender| matches!(appender, Appender::Produce(item) if is_expired(item));
+
         for ack in self
             .batches
             .proposed
@@ -201,6 +203,7 @@ impl Replica {
         {
             cx.fail_append(ack.appender, Error::TimedOut);
         }
+
         for held in self
             .batches
             .held
@@ -208,6 +211,7 @@ impl Replica {
         {
             cx.fail_append(held.appender, Error::TimedOut);
         }
+
         self.refuse_if_overdue(cx);
     }
 
@@ -218,6 +222,7 @@ impl Replica {
         if self.is_transferring || self.batches.has_held() {
             return self.batches.held.push(append);
         }
+
         let needs_min_isr = append.needs_min_isr;
         let bytes = append.batch.len() as u64;
         let capacity = if append.is_marker() {
@@ -227,6 +232,7 @@ impl Replica {
         } else {
             self.check_capacity(needs_min_isr, bytes, cx)
         };
+
         match capacity {
             Ok(AppendCapacity::Available) => {
                 self.check_and_propose(append, ConfirmedSinceArrival::Nothing, cx)
@@ -261,6 +267,7 @@ impl Replica {
         {
             return cx.fail_append(appender, Error::ReadOnly(error.to_string()));
         }
+
         let wall = cx.env.wall();
         let batch = item.marker.to_batch(item.producer, item.epoch, wall);
         let append = BatchAppend {
@@ -285,6 +292,7 @@ impl Replica {
         cx: &ReplicaContext<'_>,
     ) -> Result<AppendCapacity> {
         let capacity = self.check_local_capacity(needs_min_isr, bytes, cx)?;
+
         // A follower with a full disk still stores what its quorum needs, from its reserve. So the
         // leader must refuse new records to protect that reserve.
         if !self.assignment.is_sole_replica()
@@ -308,6 +316,7 @@ impl Replica {
             let topic = cx.image.topic(self.assignment.key.topic);
             topic.is_some_and(|topic| topic.name == CoordinatorKind::Transactions.topic())
         };
+
         match self.check_capacity(needs_min_isr, bytes, cx) {
             Err(Error::DiskFull | Error::NotEnoughReplicas) if has_transactions() => {
                 self.check_marker_capacity(needs_min_isr, bytes, cx)
@@ -342,6 +351,7 @@ impl Replica {
     ) -> Result<AppendCapacity> {
         self.check_is_leader(cx.node)?;
         self.check_health()?;
+
         // Check the minimum ISR before the append. Otherwise each retry would add the record again.
         let lag_max = match self.assignment.settings.min_insync_replicas {
             ..=2 => cx.image.broker_settings().replica_lag_time_max,
@@ -350,6 +360,7 @@ impl Replica {
         if needs_min_isr && !self.has_min_isr(lag_max, cx) {
             return Err(Error::NotEnoughReplicas);
         }
+
         let may_have_old_nodes = || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES;
         if bytes > LEGACY_REPLICATED_BATCH_BYTES_MAX
             && may_have_old_nodes()
@@ -357,6 +368,7 @@ impl Replica {
         {
             return Err(Error::TooLarge);
         }
+
         match cx.env.admit(self.log_key, bytes) {
             Ok(()) => self.check_backlog(bytes, cx),
             Err(error) => match error.kind {
@@ -395,6 +407,7 @@ impl Replica {
     ) {
         let appender = append.appender;
         let producer = append.header.producer_id;
+
         if let Appender::Coordinator(instance) = appender
             && self.coordinator_instance != Some(instance)
         {
@@ -406,6 +419,7 @@ impl Replica {
             // Producers and transaction coordinators retry this error.
             return self.refuse_append(appender, Error::TimedOut, cx);
         }
+
         let is_unknown_id = producer.0 >= cx.image.next_producer();
         if is_unknown_id && confirmed == ConfirmedSinceArrival::LeadershipAndProducerIds {
             // This cluster never allocated the id. The producer is older than the data directory,
@@ -413,6 +427,7 @@ impl Replica {
             let ids = producer..ProducerId(producer.0.saturating_add(1));
             self.partition.producers_mut().assume_forgotten(ids);
         }
+
         let error = match self.partition.admit(&append.header, append.origin) {
             Ok(BatchAdmission::Append { .. }) => return self.propose_batch(append, cx),
             Ok(BatchAdmission::Duplicate { base, last }) => {
@@ -466,6 +481,7 @@ impl Replica {
             Err(BatchRefusal::TransactionsFull) => Error::TransactionsFull,
             Err(BatchRefusal::CoordinatorFenced) => Error::CoordinatorFenced,
         };
+
         self.refuse_append(appender, error, cx);
     }
 
@@ -507,6 +523,7 @@ impl Replica {
         // The batch uses memory until the next commit, as a proposed batch does.
         self.record_proposal(append.batch.len() as u64, cx);
         self.batches.awaiting_barrier.push_back(append);
+
         let offset = self.partition.next_offset();
         cx.propose(
             self.assignment.group,
@@ -534,6 +551,7 @@ impl Replica {
         batches.last_producer_ids_ticket += 1;
         let ticket = batches.last_producer_ids_ticket;
         batches.awaiting_producer_ids.push_back((ticket, append));
+
         cx.effects
             .jobs
             .push(Job::SyncProducerIds(SyncProducerIdsJob {
@@ -557,6 +575,7 @@ impl Replica {
         if job.epoch != self.leadership.epoch {
             return;
         }
+
         let waiting = &mut self.batches.awaiting_producer_ids;
         if !are_ids_current {
             let position = waiting
@@ -567,6 +586,7 @@ impl Replica {
             }
             return;
         }
+
         let ready_count = waiting.partition_point(|(ticket, _)| *ticket <= job.wait_id);
         let ready: Vec<BatchAppend> = waiting
             .drain(..ready_count)
@@ -584,6 +604,7 @@ impl Replica {
         }
 
         let accepted = self.partition.accept(&append.header, append.origin);
+
         // A mirrored batch keeps the timestamps of its source.
         let stamps_time = self.assignment.settings.uses_log_append_time && !append.is_mirrored();
         let mut batch = append.batch;
@@ -593,6 +614,7 @@ impl Replica {
             stamp_append_time(&mut batch, append_time);
         }
         stamp(&mut batch, accepted.base, accepted.epoch);
+
         let ack = PendingAck {
             appender: append.appender,
             produced: self.produce_result(accepted.base, append_time),
@@ -600,6 +622,7 @@ impl Replica {
         };
         self.batches.proposed.insert(accepted.next, ack);
         self.record_proposal(batch.len() as u64, cx);
+
         if !append.header.attributes.is_control() {
             self.traffic.in_batches += 1;
             self.traffic.in_bytes += batch.len() as u64;
@@ -607,6 +630,7 @@ impl Replica {
         }
         cx.counters.produced_batches += 1;
         cx.counters.produced_bytes += batch.len() as u64;
+
         cx.propose(
             self.assignment.group,
             EntryKind::Batch,
@@ -635,6 +659,7 @@ impl Replica {
         if min_isr <= 1 || self.assignment.is_sole_replica() {
             return true;
         }
+
         let voters = cx
             .consensus
             .voter_statuses(self.assignment.group, cx.env.now(), lag_max);
@@ -642,6 +667,7 @@ impl Replica {
             .iter()
             .filter(|voter| voter.out_of_sync_since.is_none())
             .count();
+
         // The ISR is empty if this replica no longer leads.
         isr_size > 0 && isr_size >= (min_isr as usize).min(voters.len())
     }

@@ -89,6 +89,7 @@ impl SteadyClock {
         if (0..=JUMP_MS_MIN).contains(&wall.0.saturating_sub(stored.steady_time.0)) {
             return fresh;
         }
+
         let steady_offset_ms = offset_from_monotonic(now, stored.steady_time);
         Self {
             steady_offset_ms,
@@ -124,6 +125,7 @@ impl SteadyClock {
         let offset_ms = offset_from_monotonic(now, wall);
         self.wall_offset_ms_min = self.wall_offset_ms_min.min(offset_ms);
         self.wall_offset_ms_max = self.wall_offset_ms_max.max(offset_ms);
+
         if monotonic_ms(now) - self.window_start_ms >= OBSERVATION_WINDOW_MS {
             // Follow only the part of a jump that has lasted for the whole window.
             self.steady_offset_ms = self
@@ -152,6 +154,7 @@ impl SteadyClock {
             cluster_time.upper_bound
         };
         let upper_bound = Some(offset_from_monotonic(now, upper_bound));
+
         let Some(lower_bound) = cluster_time.lower_bound else {
             self.cluster_upper_offset_ms = self.cluster_upper_offset_ms.max(upper_bound);
             return;
@@ -161,6 +164,7 @@ impl SteadyClock {
         self.cluster_wall_offset_ms = cluster_time
             .wall_lower_bound
             .map(|time| offset_from_monotonic(now, time));
+
         self.steady_offset_ms = self
             .steady_offset_ms
             .max(offset_from_monotonic(now, lower_bound.min(wall)));
@@ -204,6 +208,7 @@ impl SteadyClock {
             self.steady_offset_ms
                 .max(self.cluster_upper_offset_ms.unwrap_or(i64::MIN)),
         );
+
         if later.0.saturating_sub(wall.0) > TIMESTAMP_SLACK_MS {
             later
         } else {
@@ -250,6 +255,7 @@ mod tests {
         let monotonic = |ms: i64| Monotonic::default() + Duration::from_millis(ms as u64);
         let wall = |ms: i64, skew: i64| TimestampMs(START + ms + skew);
         let mut clock = SteadyClock::new(monotonic(0), wall(0, skew(0)));
+
         for ms in (0..hours * HOUR).step_by(10_000) {
             let wall = wall(ms, skew(ms));
             clock.observe_wall_clock(monotonic(ms), wall);
@@ -275,14 +281,17 @@ mod tests {
         let end = boot + Duration::from_millis(uptime_ms as u64);
         for skew in [200 * HOUR, -200 * HOUR] {
             let mut stored = SteadyClock::new(boot, TimestampMs(START)).checkpoint(boot);
+
             for restart in 0..14 {
                 let real_time = START + restart * uptime_ms;
                 let wall = TimestampMs(real_time + skew);
                 let mut clock = SteadyClock::resume(stored, boot, wall);
+
                 let steady_time = if restart < 12 { real_time } else { wall.0 };
                 assert_eq!(clock.local_time(boot, wall).0, steady_time.min(wall.0));
                 assert_eq!(clock.timestamp(boot, wall).0, steady_time.max(wall.0));
                 assert_eq!(clock.jump_ms(boot, wall), (restart < 12).then_some(skew));
+
                 clock.observe_wall_clock(end, TimestampMs(wall.0 + uptime_ms));
                 stored = clock.checkpoint(end);
             }
@@ -295,6 +304,7 @@ mod tests {
         let wall = TimestampMs(START + 200 * HOUR);
         let stored = SteadyClock::new(now, TimestampMs(START)).checkpoint(now);
         let mut clock = SteadyClock::resume(stored, now, wall);
+
         for (reached, expected) in [(None, TimestampMs(0)), (Some(wall), wall), (None, wall)] {
             clock.apply_cluster_time(
                 ClusterTime {
@@ -314,6 +324,7 @@ mod tests {
     fn jumps_ahead_count_only_once_they_last() {
         for seed in 0..50 {
             let mut random = Random::new(seed);
+
             // The clock is an hour or a year off, for up to ten minutes at a time.
             let mut until = 0;
             let mut skew_ms = 0;
@@ -325,6 +336,7 @@ mod tests {
                 }
                 if ms == 0 { 0 } else { skew_ms }
             };
+
             simulate(24, skew, |_, error_ms| {
                 assert!(error_ms <= 0, "seed {seed}")
             });

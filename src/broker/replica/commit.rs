@@ -45,6 +45,7 @@ impl Replica {
         let Some(last) = entries.last() else {
             return;
         };
+
         let now = cx.env.wall();
         let mut bytes = 0;
         let mut has_role_entry = false;
@@ -57,11 +58,13 @@ impl Replica {
                 return self.fail(reason, cx);
             }
         }
+
         if is_durable {
             cx.env.commit(self.log_key, last.index);
         }
         self.acknowledge_committed(cx);
         self.record_commit(bytes, cx);
+
         if has_role_entry || self.partition.role().role == MirrorRole::Promoting {
             self.handle_role_commit(cx);
         }
@@ -133,6 +136,7 @@ impl Replica {
             return Ok(());
         }
         self.applied_index = entry.index;
+
         match entry.kind {
             EntryKind::Batch => self.apply_batch_entry(entry, now, cx)?,
             EntryKind::Opening => {
@@ -166,6 +170,7 @@ impl Replica {
                 return Err(format!("metadata at index {} of a partition", entry.index));
             }
         }
+
         Ok(())
     }
 
@@ -181,6 +186,7 @@ impl Replica {
     ) -> std::result::Result<(), String> {
         let header = BatchHeader::parse(&entry.data).map_err(|error| error.to_string())?;
         let marker = EndMarker::parse(&header, &entry.data).map_err(|error| error.to_string())?;
+
         if let Some(EndMarker { committed, .. }) = marker
             && self.coordinator_instance.is_some()
         {
@@ -192,14 +198,17 @@ impl Replica {
                 committed,
             }));
         }
+
         self.committed_bytes += entry.data.len() as u64;
         self.traffic.written_batches += 1;
         self.traffic.written_bytes += entry.data.len() as u64;
+
         if marker.is_none() && header.record_count > 0 {
             self.records_end = Some(entry.next_offset);
         } else if header.is_filler() && header.base_offset == self.maintenance.leading_fillers_end {
             self.maintenance.leading_fillers_end = header.next_offset();
         }
+
         // The restored producer state already includes the batches up to its checkpoint.
         if entry.index <= self.checkpoint_index {
             self.partition.commit_checkpointed(&header)
@@ -218,6 +227,7 @@ impl Replica {
     ) -> std::result::Result<(), String> {
         let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
         let sections = ControlSections::parse(&entry.data).map_err(malformed)?;
+
         if entry.index > self.checkpoint_index {
             self.partition.commit_control(&sections);
         }
@@ -228,6 +238,7 @@ impl Replica {
             self.maintenance.start_proposals.record_state_commit();
             self.advance_local_start(state.topic_start(), cx);
         }
+
         self.complete_trims(cx);
         Ok(())
     }
@@ -251,6 +262,7 @@ impl Replica {
         if !ack.needs_min_isr || self.assignment.settings.min_insync_replicas <= 2 {
             return cx.complete_append(ack.appender, Ok(ack.produced));
         }
+
         let is_first = self.batches.awaiting_min_isr.is_empty();
         let pending = (self.applied_index, ack);
         self.batches.awaiting_min_isr.push_back(pending);
@@ -264,6 +276,7 @@ impl Replica {
     pub(crate) fn acknowledge_replicated(&mut self, cx: &mut ReplicaContext<'_>) {
         let min_isr = self.assignment.settings.min_insync_replicas as usize;
         let replicated_index = cx.consensus.replicated_to(self.assignment.group, min_isr);
+
         while let Some((_, ack)) = self
             .batches
             .awaiting_min_isr
@@ -271,12 +284,14 @@ impl Replica {
         {
             cx.complete_append(ack.appender, Ok(ack.produced));
         }
+
         if self.batches.awaiting_min_isr.is_empty() {
             return;
         }
         if self.has_min_isr(MIN_ISR_WAIT_MAX, cx) {
             return cx.emit(ReplicaEvent::AwaitingMinIsr);
         }
+
         for (_, ack) in std::mem::take(&mut self.batches.awaiting_min_isr) {
             cx.fail_append(ack.appender, Error::NotEnoughReplicasAfterAppend);
         }
@@ -311,6 +326,7 @@ impl Replica {
         let Some(desired) = start_at(LogIndex(u64::MAX)) else {
             return;
         };
+
         let bounds = cx.log_start_bounds(group, desired.index);
         let delay = &mut self.maintenance.log_start_delay;
         if let Some(start) = start_at(delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX))
@@ -331,6 +347,7 @@ impl Replica {
             return Err(Error::OffsetNotAvailable);
         }
         self.check_health()?;
+
         let partition = &self.partition;
         let start = partition.visible_start();
         let end = partition.high_watermark();
@@ -338,6 +355,7 @@ impl Replica {
         if target > end || target < Offset(0) {
             return Err(Error::OffsetOutOfRange { start, end });
         }
+
         Ok(target.max(start))
     }
 

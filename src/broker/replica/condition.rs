@@ -144,6 +144,7 @@ mod tests {
         for event in events {
             conditions.apply(GroupId(7), *event);
         }
+
         assert_eq!(conditions.get(GroupId(7)), expected);
         let entry_count = usize::from(expected != ReplicaCondition::Serving);
         assert_eq!(conditions.not_serving().count(), entry_count);
@@ -153,6 +154,7 @@ mod tests {
     fn only_a_new_log_ends_corruption_and_failure() {
         let corrupt = Started(StateLoss::Everything);
         let lost = StateLoss::Votes;
+
         check(
             &[corrupt, LossDetected(lost), Repaired],
             ReplicaCondition::Corrupt,
@@ -165,6 +167,7 @@ mod tests {
             &[corrupt, Started(lost), Repaired],
             ReplicaCondition::Serving,
         );
+
         let was_recovering = true;
         let failed = ReplicaCondition::Failed { was_recovering };
         check(&[LossDetected(lost), Failed, Repaired, Failed], failed);
@@ -172,6 +175,7 @@ mod tests {
             &[Failed, Started(StateLoss::Nothing)],
             ReplicaCondition::Serving,
         );
+
         check(
             &[StartedReadOnly, Failed, Repaired],
             ReplicaCondition::ReadOnly,

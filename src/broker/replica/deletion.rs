@@ -74,10 +74,12 @@ impl Replica {
                 self.record_topic_start_move(cx);
                 self.propose_topic_start(start, cx);
             }
+
             if let Some(deletion) = plan.tier {
                 self.execute_tier_deletion(deletion, now, cx);
             }
         }
+
         if let Some(bound) = plan.compaction_end.filter(|_| self.may_compact()) {
             self.request_compaction(bound, permit, cx);
         }
@@ -93,12 +95,14 @@ impl Replica {
         let mut retention = None;
         let mut purge = None;
         let mut tier = None;
+
         if self.accepts_appends() {
             let end = self.partition.high_watermark();
             let ages = self
                 .maintenance
                 .write_times
                 .observe(end, time, cx.env.wall());
+
             let wanted = self.retention_start(&ages, cx);
             self.update_hold(wanted, time.wall, cx);
             retention = wanted
@@ -108,6 +112,7 @@ impl Replica {
             purge = self.purge_start(time.wall, cx);
             tier = self.plan_tier_deletion(ages, cx);
         }
+
         let backoff = cx.image.broker_settings().compaction_backoff;
         let is_compaction_due = self.may_compact()
             && time.now.since(self.maintenance.compaction_requested_at) >= backoff;
@@ -165,6 +170,7 @@ impl Replica {
         // Compaction has removed the records of the aborted transactions below this offset.
         let compacted_end = cx.env.compacted_end(group);
         self.partition.producers_mut().trim(compacted_end);
+
         // The log may have been replaced since the plan was made.
         let mut permitted = planned_end.min(self.partition.last_stable());
         // A follower stays below its leader's bound, which already respects the mirror hold.
@@ -172,6 +178,7 @@ impl Replica {
             permitted = self.limit_to_reverse_end(permitted, permit.time, cx);
         }
         let end = self.sync_compaction_bound(permitted, cx);
+
         if !cx.consensus.is_rebuilding_follower(group) {
             cx.env.shorten_segment_pin(group);
         }
@@ -186,6 +193,7 @@ impl Replica {
             self.maintenance.compaction_requested_at = cx.env.now();
             return;
         };
+
         // The backoff is not restarted, so the request is repeated and succeeds once the start is
         // flushed.
         cx.env.set_start(group, start);
@@ -205,6 +213,7 @@ impl Replica {
         } else {
             self.assignment.settings.compaction.delete_retention
         };
+
         let bounds = cx.log_start_bounds(self.assignment.group, LogIndex(u64::MAX));
         let delay = &mut self.maintenance.compaction_delay;
         delay.start_limit(bounds, cx.env.now(), wait_max)
@@ -218,10 +227,12 @@ impl Replica {
         if self.assignment.is_sole_replica() || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES {
             return permitted;
         }
+
         let committed_bound = self.maintenance.compaction_bound;
         if self.partition.leading_epoch().is_none() {
             return permitted.min(committed_bound);
         }
+
         // The followers' segments end at other offsets, so the entry carries the whole permitted
         // range.
         if self.required_bound(permitted, cx) > committed_bound && self.may_propose() {
@@ -240,6 +251,7 @@ impl Replica {
         if self.must_leader_compact_first(permitted, cx) {
             return compacted_end;
         }
+
         let closed_end = cx.env.intact_closed_end(group, permitted);
         compacted_end.max(closed_end.unwrap_or_default())
     }
@@ -252,6 +264,7 @@ impl Replica {
         let can_be_rebuilt = self.assignment.replica_count > 2;
         // Health learns from the leader's pass that low disk space has released a mirror hold.
         let passes_hold = self.reverse_mirror_end(cx).is_some_and(|held| held < end);
+
         !can_be_rebuilt || passes_hold
     }
 }

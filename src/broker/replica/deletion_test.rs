@@ -31,6 +31,7 @@ fn make_plan(harness: &mut ReplicaHarness) -> DeletionPlan {
         wall: NOW,
         interval: Duration::ZERO,
     };
+
     let mut plan = None;
     harness.step(|replica, cx| plan = replica.plan_deletion(time, cx));
     plan.expect("a deletion is due")
@@ -48,6 +49,7 @@ fn retention_goes_no_further_than_before_the_quorum_read_or_after_it() {
         harness.env.retention.set(Some(Offset(before)));
         let plan = make_plan(&mut harness);
         assert_eq!(harness.proposed(), []);
+
         write(&mut harness, 3..6);
         harness.env.retention.set(after.map(Offset));
         delete(&mut harness, plan);
@@ -60,9 +62,11 @@ fn compaction_stays_below_what_was_committed_before_the_quorum_read() {
     let mut harness = leader(3);
     harness.replica.assignment.settings.cleanup.compact = true;
     let plan = make_plan(&mut harness);
+
     write(&mut harness, 3..6);
     delete(&mut harness, plan);
     assert_eq!(harness.env.compacted.take(), Some(Offset(3)));
+
     harness.replica.assignment.settings.cleanup.compact = false;
     delete(&mut harness, plan);
     assert_eq!(harness.env.compacted.take(), None);
@@ -77,11 +81,13 @@ fn a_follower_compacts_up_to_the_bound_in_its_log_once_all_leaders_name_one() {
             .image
             .apply(&MetadataRecord::Feature { name, level });
         harness.replica.assignment.settings.cleanup.compact = true;
+
         let as_leader = make_plan(&mut harness);
         // The second round finds that the first one has compacted something.
         delete(&mut harness, as_leader);
         delete(&mut harness, as_leader);
         write(&mut harness, 3..6);
+
         harness.elect(NodeId(2));
         let as_follower = make_plan(&mut harness);
         delete(&mut harness, as_follower);

@@ -96,6 +96,7 @@ impl Replica {
         if env.prefix_use() != PrefixUse::Exclusive || self.early_drop_obstacle(env).is_some() {
             return None;
         }
+
         Some(request.end.min(self.partition.high_watermark()))
     }
 

@@ -108,6 +108,7 @@ impl Replica {
         let (Some(topic), Some(first_offset)) = (topic, producer.transaction_start) else {
             return;
         };
+
         let status = self.partition.transaction_status(id, producer.epoch);
         if !self.is_in_doubt(id)
             || status != ProducerTransactionStatus::Open
@@ -132,6 +133,7 @@ impl Replica {
             "the transaction of producer {} from offset {first_offset}",
             id.0
         );
+
         match outcome {
             TxnOutcome::Unknown => {
                 tracing::warn!(

@@ -23,6 +23,7 @@ impl Replica {
         if leadership.leader.is_some() {
             self.last_known_leadership = leadership;
         }
+
         let previous_epoch = self.partition.leading_epoch();
         if role == RaftRole::Leader {
             cx.counters.elections += 1;
@@ -35,6 +36,7 @@ impl Replica {
             // Another leader either detects the lost tail itself, or has lost nothing.
             self.maintenance.has_unrecorded_tail_loss &= leadership.leader.is_none();
         }
+
         // A leader that lost its quorum steps down within its term. Another leader may then reuse
         // the offsets that it assigned, so no request may keep waiting for their commit.
         if previous_epoch.is_some() && self.partition.leading_epoch() != previous_epoch {
@@ -46,6 +48,7 @@ impl Replica {
                 self.fail_pending_requests(&leadership.not_leader_error(cx.node), cx)
             }
         }
+
         if role != RaftRole::Leader && leadership.leader.is_some() {
             self.end_transfer(cx);
             cx.emit(ReplicaEvent::Started);
@@ -58,10 +61,12 @@ impl Replica {
         self.partition.mark_ready();
         self.mirror_session = None;
         self.maintenance.clear_leader_state();
+
         if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
             self.propose_tail_lost(cx);
         }
         self.try_offset_jump(cx);
+
         // Abort markers that a crash lost come first. The held batches may include the producer's
         // next transaction, which would otherwise join the aborted one.
         let held = self.batches.take_held();
@@ -71,6 +76,7 @@ impl Replica {
         for append in held {
             self.append(append, cx);
         }
+
         cx.emit(ReplicaEvent::LeaderReady);
         cx.emit(ReplicaEvent::Started);
     }
@@ -98,6 +104,7 @@ impl Replica {
             // Unload the coordinator first, so that it doesn't handle the failure of each append.
             cx.emit(ReplicaEvent::CoordinatorDetached);
         }
+
         for appender in appenders {
             cx.fail_append(appender, error.clone());
         }
@@ -111,6 +118,7 @@ impl Replica {
         let error = Error::Storage(reason.clone());
         self.health = ReplicaHealth::Failed(reason);
         self.fail_pending_requests(&error, cx);
+
         // Startup must not wait for a replica that can no longer come up.
         cx.emit(ReplicaEvent::Started);
     }

@@ -75,8 +75,10 @@ impl CompactionDelay {
             desired,
             replicated,
         } = bounds;
+
         let unreplicated = self.unreplicated.filter(|(start, _)| *start > replicated);
         self.unreplicated = unreplicated.or((desired > replicated).then_some((desired, now)));
+
         match self.unreplicated {
             Some((_, since)) if now.since(since) < wait_max => replicated,
             _ => desired,
@@ -100,6 +102,7 @@ impl CompactionDelay {
             },
             _ => wanted,
         };
+
         self.pending_start = (start.index > limit).then_some(start);
         (start.index <= limit).then_some(start)
     }
@@ -117,6 +120,7 @@ mod tests {
             let desired = LogIndex(desired);
             let replicated = LogIndex(replicated);
             let now = Monotonic::default() + Duration::from_secs(second);
+
             let actual = delay.allowed_start(
                 LogStartBounds {
                     desired,
@@ -143,6 +147,7 @@ mod tests {
             let desired = LogIndex(end);
             let replicated = LogIndex(replicated);
             let now = Monotonic::default() + Duration::from_secs(second);
+
             let limit = delay.start_limit(
                 LogStartBounds {
                     desired,
@@ -151,6 +156,7 @@ mod tests {
                 now,
                 Duration::from_secs(10),
             );
+
             let wanted = (wanted > 0).then(|| LogStart {
                 index: LogIndex(wanted),
                 ..LogStart::default()
@@ -172,6 +178,7 @@ mod tests {
             (10, 8, 9, 1, 8),
             (11, 12, 13, 1, 12),
         ]);
+
         // The replica caught up in between, so it gets a new delay.
         check_compaction(&[
             (0, 0, 5, 1, 0),

@@ -109,6 +109,7 @@ impl MaintenanceState {
     pub(crate) fn report_corruption(&mut self, partition: &str, range: &Range<Offset>) {
         // If the range is already below the log start offset, the log can now discard it.
         self.is_log_start_pending = true;
+
         // Each retry of a client finds the range again, so log it only once.
         if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
             && self.corrupt_ranges.insert(range.start, range.end).is_none()
@@ -145,11 +146,13 @@ impl Replica {
             self.truncate_log_prefix(cx);
         }
         self.spill_aborted(cx);
+
         let producers = self.partition.producers_mut();
         producers.expire(round.producer_expiry);
         if let Some(next_id) = round.next_producer {
             producers.limit_forgotten_ids(next_id);
         }
+
         if self.accepts_appends() {
             self.try_offset_jump(cx);
             self.rewrite_lost_aborts(cx);
@@ -157,6 +160,7 @@ impl Replica {
             self.advance_mirror_role(cx);
             self.begin_tier_state(cx);
         }
+
         self.roll_by_local_limits(round.time, cx);
         self.plan_deletion(round.time, cx)
     }
@@ -190,11 +194,13 @@ impl Replica {
         if self.maintenance.is_spilling {
             return;
         }
+
         let group = self.assignment.group;
         let producers = self.partition.producers_mut();
         // Use the flushed start: a crash may undo a later one, and make aborted records readable
         // again.
         producers.trim(cx.env.flushed_start(group));
+
         let aborted = producers.aborted_mut();
         let dropped = aborted.take_obsolete_through();
         let new_file = aborted.prepare_spill(cx.env.settled_end(group));
@@ -232,11 +238,13 @@ impl Replica {
         if self.batches.has_held() {
             return;
         }
+
         // Skip the transactions whose marker is already proposed.
         producers.retain(|info| {
             self.partition.transaction_status(info.producer, info.epoch)
                 == ProducerTransactionStatus::Open
         });
+
         for producer in producers {
             self.append_local_marker(&producer, TxnOutcome::Aborted, cx);
         }
@@ -255,6 +263,7 @@ impl Replica {
             coordinator_epoch: producer.coordinator_epoch,
         };
         let batch = marker.to_batch(producer.producer, producer.epoch, cx.env.wall());
+
         let append = BatchAppend {
             appender: Appender::Internal,
             origin: AppendOrigin::Abort(marker),

@@ -114,6 +114,7 @@ impl MaintenanceSchedule {
         next_producer: Option<ProducerId>,
     ) -> MaintenanceRound {
         let expiration_ms = i64::try_from(settings.producer_id_expiration.as_millis());
+
         MaintenanceRound {
             time: RetentionCheckTime {
                 now,
@@ -135,6 +136,7 @@ impl MaintenanceSchedule {
         if self.remaining.is_empty() {
             self.remaining.extend(all_groups);
         }
+
         let remaining_count = self.remaining.len().saturating_sub(REPLICAS_PER_STEP_MAX);
         self.remaining.split_off(remaining_count)
     }

@@ -56,6 +56,7 @@ impl MirrorSession {
         {
             return Err(Error::Mirror(MirrorRefusal::OtherHolder));
         }
+
         self.holder = Some((holder.clone(), now));
         Ok(())
     }
@@ -82,6 +83,7 @@ impl Replica {
             let epoch = self.leadership.epoch;
             return Err(Error::NotLeader { leader, epoch });
         }
+
         let target = self
             .mirror_target(cx.image)
             .ok_or(Error::Mirror(MirrorRefusal::RoleMismatch))?;
@@ -91,12 +93,14 @@ impl Replica {
         let matches_log = role_state.generation == part.generation;
         let is_mirror =
             (role_state.role, role_state.generation) == (MirrorRole::Mirror, part.generation);
+
         if is_write && !(matches_metadata && is_mirror) {
             return Err(Error::Mirror(MirrorRefusal::RoleMismatch));
         }
         if target.source != part.source {
             return Err(Error::Mirror(MirrorRefusal::SourceMismatch));
         }
+
         let session = self.mirror_session.get_or_insert_default();
         let now = cx.env.now();
         // The id 0 claims no partition.
@@ -106,6 +110,7 @@ impl Replica {
         if let Some(detail) = part.detail.take() {
             session.detail = Some((detail, now));
         }
+
         if holder.id != 0 && matches_metadata && matches_log {
             self.apply_mirror_report(part.report.as_ref(), part.progress, cx);
         }
@@ -116,6 +121,7 @@ impl Replica {
                 .max(self.latest_facts().skipped_offsets);
             self.mirror_session.get_or_insert_default().report = Some((report, now));
         }
+
         // Each batch is checked again when it is appended. But if the first one is at the wrong
         // offset, a later one must not fit by chance.
         let end = self.batches.held_mirrored_end();
@@ -140,6 +146,7 @@ impl Replica {
         let session = self.mirror_session.as_deref();
         let report = session.and_then(|session| session.report.clone());
         let detail = session.and_then(|session| session.detail.clone());
+
         MirrorPartitionStatus {
             role: role_state.role,
             generation: role_state.generation,

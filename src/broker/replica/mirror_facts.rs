@@ -82,9 +82,11 @@ impl MirrorFactsTracker {
         if progress.source_start.is_some() {
             self.record_progress(now);
         }
+
         // The first batches may arrive before the source's start is reported.
         let source_start = progress.source_start.or(self.latest.source_start);
         self.latest.source_start = Some(source_start.unwrap_or_default());
+
         self.caught_up_store_interval = progress
             .delete_retention
             .map_or(CAUGHT_UP_STORE_INTERVAL_DEFAULT, |retention| {
@@ -108,6 +110,7 @@ impl MirrorFactsTracker {
         if self.awaits_commit && waited < FACTS_COMMIT_TIMEOUT {
             return false;
         }
+
         let interval_min = if latest.end == stored.end {
             FACTS_STORE_INTERVAL
         } else {
@@ -119,10 +122,12 @@ impl MirrorFactsTracker {
             }
             (old, new) => old != new,
         };
+
         // Only an offset that has risen may lag in the log. Any other change is stored at once.
         let is_offset_due = |old: Option<Offset>, new: Option<Offset>| {
             old != new && (old.is_none() || new < old || waited >= FACTS_STORE_INTERVAL)
         };
+
         is_caught_up_time_due
             || stored.promoted_at != latest.promoted_at
             || stored.skipped_offsets != latest.skipped_offsets
@@ -194,11 +199,13 @@ impl Replica {
         if !self.can_store_facts(cx) {
             return;
         }
+
         let now = cx.env.now();
         if self.partition.role().role == MirrorRole::Mirror {
             let caught_up_ago = reported_caught_up_age(&self.partition, report, progress);
             let has_no_valid_time = self.last_caught_up(cx.env.wall()) == LastCaughtUp::Never;
             let tracker = self.facts_tracker_mut(now);
+
             // Discard a time in the future, which would otherwise win against every correct one
             // below.
             if has_no_valid_time {
@@ -208,6 +215,7 @@ impl Replica {
                 let caught_up_at = CaughtUpTime::At(time_before(cx.env.wall(), age));
                 tracker.latest.caught_up = tracker.latest.caught_up.max(caught_up_at);
             }
+
             if let Some(progress) = progress {
                 tracker.record_source_progress(progress, now);
             }
@@ -225,6 +233,7 @@ impl Replica {
         {
             self.facts_tracker_mut(now).record_reverse_end(end, now);
         }
+
         self.store_facts_if_due(cx);
     }
 
@@ -238,6 +247,7 @@ impl Replica {
         {
             return;
         }
+
         let now = cx.env.now();
         let stored = *self.partition.mirror_facts();
         let end = self.partition.next_offset();
@@ -293,5 +303,6 @@ fn reported_caught_up_age(
             (report.source_end?, report.lag)
         }
     };
+
     (end <= partition.high_watermark()).then_some(age)
 }

@@ -79,6 +79,7 @@ impl Replica {
         if hidden_below == start {
             return None;
         }
+
         // A standby that ends below the log start, such as a new one, resumes at the start that
         // clients see.
         let is_overtaken = self.facts_tracker().is_some_and(|tracker| {
@@ -87,12 +88,14 @@ impl Replica {
                 .is_some_and(|end| end < start)
                 && tracker.time_without_progress(cx.env.now()) >= REPORT_CORRECTION_TIME
         });
+
         // Reverse mirroring can't pass corrupt records, and DeleteRecords is how an operator gives
         // them up.
         let corrupt = self.maintenance.corrupt_above(self.partition.local_start());
         if is_overtaken || corrupt.is_some_and(|range| range.start < hidden_below) {
             return Some(hidden_below);
         }
+
         Some(self.limit_to_reverse_end(hidden_below, now, cx)).filter(|limit| *limit > start)
     }
 
@@ -124,10 +127,12 @@ impl Replica {
         {
             return;
         }
+
         if self.reverse_mirror_end(cx).is_some() {
             self.record_forced_release(cx.env.compacted_end(self.assignment.group), cx);
         }
         self.update_facts(cx);
+
         let hold = self.hold_start(cx).map(|from| MirrorHold {
             from,
             state: self.hold_state(from, retention_start, now, cx),
@@ -144,6 +149,7 @@ impl Replica {
         let is_reversed = self
             .mirror_target(cx.image)
             .is_some_and(|target| target.reverse);
+
         let now = cx.env.now();
         let tracker = self.facts_tracker_mut(now);
         let stall = tracker.time_without_progress(now);
@@ -155,11 +161,13 @@ impl Replica {
                 .stalled_since
                 .get_or_insert(time_before(cx.env.wall(), stall));
         }
+
         let facts = &mut tracker.latest;
         // Drop times in the future, which came from a clock that was ahead.
         for time in [&mut facts.promoted_at, &mut facts.stalled_since] {
             time.take_if(|time| checked_age(*time, cx.env.wall()).is_none());
         }
+
         facts.reverse_end.take_if(|_| !is_reversed);
         facts.released_below.take_if(|released_end| {
             held_start.is_none_or(|held_start| held_start >= *released_end)
@@ -180,6 +188,7 @@ impl Replica {
         let is_needed = retention_start.max(Some(self.partition.visible_start()))
             > Some(held_start.max(self.partition.topic_start()))
             || facts.stalled_since.is_some();
+
         if facts.released_below.is_some() {
             HoldState::EndedByDisk
         } else if stall >= hold_time(cx) {
@@ -198,6 +207,7 @@ impl Replica {
         if self.partition.role().role != MirrorRole::Mirror {
             return self.reverse_mirror_end(cx);
         }
+
         let topic = cx.image.topic(self.assignment.key.topic)?;
         let applies = !topic.has_shortened_retention() && !hold_time(cx).is_zero();
         // A former primary keeps everything until the first report: the new primary may have raised

@@ -38,6 +38,7 @@ fn empty_mirror(feature_level: u16) -> ReplicaHarness {
             partitions: Vec::new(),
             configs: Default::default(),
         }));
+
     harness.lead();
     set_target(&mut harness, MirrorRole::Mirror, 1, false);
     report_source(&mut harness, MirrorProgress::default());
@@ -47,12 +48,14 @@ fn empty_mirror(feature_level: u16) -> ReplicaHarness {
 /// Returns the leader of a mirror with ten records.
 fn mirror(feature_level: u16) -> ReplicaHarness {
     let mut harness = empty_mirror(feature_level);
+
     for offset in 0..10 {
         let mut append = batch(0, 5, offset);
         append.origin = AppendOrigin::Mirror { generation: 1 };
         append.header.base_offset = Offset(offset.into());
         harness.append(append);
     }
+
     harness.commit();
     harness
 }
@@ -81,6 +84,7 @@ fn set_target(harness: &mut ReplicaHarness, role: MirrorRole, generation: u32, r
         harness.replica.assignment.key.topic,
         target,
     ));
+
     harness.step(Replica::advance_mirror_role);
     while !harness.effects.consensus_inputs.is_empty() {
         harness.commit();
@@ -106,6 +110,7 @@ fn send_report(
         progress,
         detail: None,
     };
+
     harness.step(|replica, cx| assert!(replica.admit_mirrored(&holder, &mut part, cx).is_ok()));
     harness.commit();
 }
@@ -140,6 +145,7 @@ fn log_start_after(harness: &mut ReplicaHarness, time: Duration) -> i64 {
         wall: harness.env.wall(),
         interval: Duration::ZERO,
     };
+
     harness.step(|replica, cx| {
         if let Some(plan) = replica.plan_deletion(round_time, cx) {
             replica.execute_deletion(
@@ -151,6 +157,7 @@ fn log_start_after(harness: &mut ReplicaHarness, time: Duration) -> i64 {
             );
         }
     });
+
     harness.commit();
     harness.replica.partition.topic_start().0
 }
@@ -206,6 +213,7 @@ fn fetched_start(harness: &ReplicaHarness, source: FetchSource, offset: i64) -> 
         isolation: Isolation::Committed,
         min_one_batch: true,
     };
+
     match reader.fetch(&item, options) {
         Ok(PartitionRead::Done(Ok(fetched))) => Some(fetched.log_start.0),
         _ => None,
@@ -217,11 +225,14 @@ fn a_mirror_keeps_what_its_source_has_and_still_compacts() {
     let mut harness = mirror(7);
     harness.replica.assignment.settings.cleanup.compact = true;
     harness.env.retention.set(Some(Offset(8)));
+
     assert_eq!(log_start_after(&mut harness, HOUR), 0);
     assert_eq!(harness.env.compacted.get(), Some(Offset(10)));
+
     report_source(&mut harness, source_log(3, 10));
     restart(&mut harness, 10);
     assert_eq!(log_start_now(&mut harness), 3);
+
     report_source(&mut harness, source_log(9, 10));
     assert_eq!(log_start_now(&mut harness), 8);
 }
@@ -238,6 +249,7 @@ fn a_promoted_log_keeps_its_mirrored_records_like_one_segment() {
         set_target(&mut harness, MirrorRole::Writable, 2, false);
         harness.replica.assignment.settings.segment_bytes = segment_bytes;
         harness.env.retention.set(Some(Offset(wanted)));
+
         assert_eq!(log_start_after(&mut harness, time), expected);
         assert_eq!(status(&harness).promotion_age, Some(time));
     }
@@ -249,15 +261,18 @@ fn retention_and_compaction_wait_for_reverse_mirroring_until_it_is_ended() {
     harness.replica.assignment.settings.cleanup.compact = true;
     harness.env.retention.set(Some(Offset(18)));
     assert_eq!(log_start_now(&mut harness), 10);
+
     report_reverse_end(&mut harness, MirroringState::Running, 12);
     report_reverse_end(&mut harness, MirroringState::Stopped, 17);
     restart(&mut harness, 20);
     assert_eq!(log_start_after(&mut harness, HOUR), 12);
     assert_eq!(harness.env.compacted.get(), Some(Offset(12)));
+
     log_start_after(&mut harness, HOUR);
     harness.elect(NodeId(2));
     log_start_after(&mut harness, HOUR);
     assert_eq!(harness.env.compacted.get(), Some(Offset(12)));
+
     harness.lead();
     set_target(&mut harness, MirrorRole::Writable, 2, false);
     assert_eq!(log_start_now(&mut harness), 18);
@@ -270,9 +285,11 @@ fn followers_compact_held_records_only_once_the_release_is_reported() {
     harness.replica.assignment.settings.cleanup.compact = true;
     harness.env.closed_end = Some(Offset(18));
     harness.env.used_disk_percent.set(99);
+
     log_start_after(&mut harness, HOUR);
     assert_eq!(harness.env.compacted.get(), Some(Offset(20)));
     assert_eq!(harness.replica.maintenance.compaction_bound, Offset(0));
+
     log_start_after(&mut harness, HOUR);
     assert_eq!(harness.replica.maintenance.compaction_bound, Offset(20));
     assert_eq!(status(&harness).hold.unwrap().state, HoldState::EndedByDisk);
@@ -306,8 +323,10 @@ fn a_hold_ends_after_a_day_without_progress_under_any_leader() {
         harness.env.retention.set(Some(Offset(end)));
         assert_eq!(current_hold_state(&mut harness), HoldState::Holding);
         assert_eq!(log_start_after(&mut harness, 13 * HOUR), held);
+
         restart(&mut harness, end);
         assert_eq!(current_hold_state(&mut harness), HoldState::EndsSoonByTime);
+
         assert_eq!(log_start_after(&mut harness, 11 * HOUR), end);
         assert_eq!(current_hold_state(&mut harness), HoldState::EndedByTime);
     }
@@ -317,15 +336,19 @@ fn a_hold_ends_after_a_day_without_progress_under_any_leader() {
 fn a_hold_ends_when_the_disk_is_short_and_that_stays_known() {
     let mut harness = promoted(7);
     delete_records(&mut harness, 15);
+
     harness.env.used_disk_percent.set(78);
     assert_eq!(current_hold_state(&mut harness), HoldState::EndsSoonByDisk);
     assert_eq!(log_start_now(&mut harness), 10);
+
     harness.env.used_disk_percent.set(81);
     assert_eq!(log_start_now(&mut harness), 15);
+
     harness.env.used_disk_percent.set(50);
     log_start_now(&mut harness);
     restart(&mut harness, 20);
     assert_eq!(current_hold_state(&mut harness), HoldState::EndedByDisk);
+
     report_reverse_end(&mut harness, MirroringState::Running, 20);
     assert_eq!(current_hold_state(&mut harness), HoldState::Holding);
 }
@@ -357,6 +380,7 @@ fn an_idle_day_costs_eight_entries_at_a_mirror_and_none_in_reverse() {
         forward.replica.applied_index.0,
         reverse.replica.applied_index.0,
     ];
+
     // One day, in steps of 30 s.
     for _ in 0..2880 {
         log_start_after(&mut forward, FACTS_STORE_INTERVAL / 20);
@@ -364,6 +388,7 @@ fn an_idle_day_costs_eight_entries_at_a_mirror_and_none_in_reverse() {
         log_start_after(&mut reverse, FACTS_STORE_INTERVAL / 20);
         report_reverse_end(&mut reverse, MirroringState::Running, 20);
     }
+
     assert_eq!(forward.replica.applied_index.0, before[0] + 8);
     assert_eq!(reverse.replica.applied_index.0, before[1]);
     assert!(status(&forward).report.is_some());
@@ -386,9 +411,11 @@ fn a_caught_up_time_from_a_clock_that_was_ahead_is_ignored_and_replaced() {
     let mut harness = mirror(7);
     harness.env.elapsed.set(720 * HOUR);
     report_source(&mut harness, source_log(0, 10));
+
     harness.env.elapsed.set(HOUR);
     restart(&mut harness, 10);
     assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Never);
+
     report_source(&mut harness, source_log(0, 10));
     restart(&mut harness, 10);
     log_start_after(&mut harness, HOUR);
@@ -402,8 +429,10 @@ fn a_trim_gives_up_corrupt_records_that_have_not_gone_back() {
         .replica
         .maintenance
         .report_corruption("t-0", &(Offset(12)..Offset(14)));
+
     delete_records(&mut harness, 12);
     assert_eq!(log_start_now(&mut harness), 10);
+
     delete_records(&mut harness, 14);
     assert_eq!(log_start_now(&mut harness), 14);
 }
@@ -433,6 +462,7 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
                 .deletes_on_disable = true
         },
     ];
+
     for delete in deletions {
         let mut harness = mirror(corelog_cluster::LEVEL_OF_TIERING);
         harness.step(|replica, cx| replica.propose_tier_state(state_with(0..5), cx));
@@ -441,16 +471,20 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
             harness.replica.partition.tier_state(),
             Some(&state_with(0..5))
         );
+
         for sequence in 0..10 {
             harness.append(batch(0, 6, sequence));
         }
         harness.commit();
+
         harness.step(|replica, cx| replica.propose_tier_state(state_with(0..18), cx));
         harness.step(|replica, cx| replica.propose_local_start(Offset(18), cx));
         harness.commit();
+
         harness.env.used_disk_percent.set(95);
         delete(&mut harness);
         assert_eq!(log_start_now(&mut harness), 10);
+
         report_reverse_end(&mut harness, MirroringState::Running, 20);
         assert_eq!(log_start_after(&mut harness, HOUR), 18);
     }
@@ -460,6 +494,7 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
 fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
     let mut harness = empty_mirror(corelog_cluster::LEVEL_OF_TIERING);
     harness.step(|replica, cx| replica.propose_tier_state(TierState::new(Offset(0)), cx));
+
     // Only offset 20 has a record.
     for (base, is_filler) in [(0, true), (10, true), (20, false), (21, true)] {
         let mut append = batch(0, 5, 0);
@@ -472,9 +507,11 @@ fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
         harness.append(append);
     }
     harness.commit();
+
     // The trim waits for the request's other partitions, so it may arrive in a later term.
     harness.elect(NodeId(2));
     harness.lead();
+
     for (start, origin, must_uploader_wait) in [(15, 15, true), (21, 20, true), (31, 20, false)] {
         let item = RequestItemId::new(2, 0);
         harness.step(|replica, cx| replica.delete_records(item, Some(Offset(start)), cx));
@@ -482,6 +519,7 @@ fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
             !harness.replica.may_propose_tier_state(),
             must_uploader_wait
         );
+
         harness.commit();
         let state = harness.replica.partition.tier_state().unwrap();
         assert_eq!((state.origin().0, state.topic_start().0), (origin, start));

@@ -24,6 +24,7 @@ impl Replica {
         let Some(target) = self.mirror_target(cx.image) else {
             return;
         };
+
         if let Some(next_role) = self.partition.propose_role(target) {
             let facts = self.latest_facts().for_role(&next_role, cx.env.wall());
             let sections = ControlSections {
@@ -44,6 +45,7 @@ impl Replica {
         if let Some(session) = &mut self.mirror_session {
             session.clear_report();
         }
+
         // Advance before the held batches are retried, so that they don't meet an outdated role.
         // Advance again afterwards, because no abort marker is written while batches are held.
         self.advance_mirror_role(cx);

@@ -43,6 +43,7 @@ fn set_target(harness: &mut ReplicaHarness, role: MirrorRole, generation: u32) {
         harness.replica.assignment.key.topic,
         target,
     ));
+
     harness.step(Replica::advance_mirror_role);
 }
 
@@ -93,8 +94,10 @@ fn mirror(replica_count: u32) -> ReplicaHarness {
     create_topic(&mut harness);
     set_target(&mut harness, MirrorRole::Mirror, 1);
     harness.lead();
+
     let before_the_role = write(&mut harness, batch(0, 5, 0));
     assert!(matches!(before_the_role, Err(Error::ReadOnly(_))));
+
     assert_eq!(write(&mut harness, mirrored(batch(0, 5, 0), 0)), Ok(0));
     assert_eq!(
         write(&mut harness, mirrored(transactional(0, 6, 70), 1)),
@@ -113,6 +116,7 @@ fn a_mirror_takes_a_batch_only_at_its_end_and_keeps_its_time() {
             Err(refusal)
         );
     }
+
     harness.replica.assignment.settings.uses_log_append_time = true;
     harness.append(mirrored(batch(0, 5, 1), 2));
     let sent = batch(0, 5, 1).batch;
@@ -130,6 +134,7 @@ fn only_a_confirmed_leader_makes_a_coordinator_give_up_its_marker() {
         commit_all(&mut harness, Vec::new())[..],
         [Err(Error::ReadOnly(_))]
     ));
+
     append_commit_marker(&mut harness);
     let events = harness.elect(NodeId(2));
     assert!(matches!(
@@ -143,13 +148,16 @@ fn a_promotion_aborts_transactions_and_forgets_producers_across_an_election() {
     let mut harness = mirror(3);
     set_target(&mut harness, MirrorRole::Writable, 2);
     harness.commit();
+
     // The abort marker is lost with the leadership.
     harness.effects.consensus_inputs.clear();
     harness.elect(NodeId(2));
     harness.lead();
+
     let late = write(&mut harness, mirrored(batch(0, 5, 1), 3));
     assert_eq!(late, Err(Error::Mirror(MirrorRefusal::RoleMismatch)));
     assert_eq!(write(&mut harness, batch(0, 5, 0)), Ok(3));
+
     let partition = harness.replica.partition();
     assert_eq!(partition.role().promotion_offset, Some(Offset(2)));
     assert_eq!(
@@ -164,6 +172,7 @@ fn a_snapshot_from_within_or_after_a_promotion_ends_promoted() {
     let mut leader = mirror(1);
     set_target(&mut leader, MirrorRole::Writable, 2);
     commit_all(&mut leader, Vec::new());
+
     for end in [Offset(2), Offset(3)] {
         let state = leader
             .replica
@@ -174,8 +183,10 @@ fn a_snapshot_from_within_or_after_a_promotion_ends_promoted() {
         let partition = Partition::restore(Offset(0), end, Default::default(), producers);
         let mut harness =
             ReplicaHarness::restored(1, RestoredPartition::without_files(partition, None));
+
         create_topic(&mut harness);
         set_target(&mut harness, MirrorRole::Writable, 2);
+
         let events = harness.lead();
         commit_all(&mut harness, events);
         assert_eq!(
@@ -192,10 +203,12 @@ fn only_a_local_producer_goes_on_with_its_sequence_after_a_drill() {
     create_topic(&mut harness);
     harness.lead();
     assert_eq!(write(&mut harness, batch(0, 5, 0)), Ok(0));
+
     set_target(&mut harness, MirrorRole::Mirror, 2);
     let mut foreign = mirrored(batch(0, 6, 0), 1);
     foreign.origin = AppendOrigin::Mirror { generation: 2 };
     assert_eq!(write(&mut harness, foreign), Ok(1));
+
     set_target(&mut harness, MirrorRole::Writable, 3);
     assert_eq!(write(&mut harness, batch(0, 5, 1)), Ok(2));
     harness.append(batch(0, 6, 1));
@@ -208,14 +221,17 @@ fn a_fence_lets_transactions_end_and_answers_retries() {
     create_topic(&mut harness);
     harness.lead();
     assert_eq!(write(&mut harness, transactional(0, 6, 0)), Ok(0));
+
     set_target(&mut harness, MirrorRole::Fenced, 1);
     assert!(matches!(
         write(&mut harness, transactional(0, 6, 1)),
         Err(Error::ReadOnly(_))
     ));
     assert_eq!(write(&mut harness, transactional(0, 6, 0)), Ok(0));
+
     let events = append_commit_marker(&mut harness);
     assert_eq!(commit_all(&mut harness, events), [Ok(1)]);
+
     set_target(&mut harness, MirrorRole::Writable, 2);
     assert_eq!(write(&mut harness, transactional(0, 6, 1)), Ok(2));
 }
@@ -228,10 +244,12 @@ fn a_fenced_partition_without_open_transactions_keeps_its_end() {
     harness.lead();
     set_target(&mut harness, MirrorRole::Fenced, 1);
     commit_all(&mut harness, Vec::new());
+
     // A newer leader may have lifted the fence, so the response waits for a commit.
     assert!(append_commit_marker(&mut harness).is_empty());
     assert_eq!(commit_all(&mut harness, Vec::new()), [Ok(0)]);
     assert_eq!(harness.replica.partition().next_offset(), Offset(0));
+
     let reader = ReplicaReader {
         replica: &harness.replica,
         node: NODE,
@@ -265,16 +283,20 @@ fn a_holder_ends_with_its_connection_or_after_silence() {
             progress: None,
             detail: None,
         };
+
         let mut holds = false;
         harness.step(|replica, cx| holds = replica.admit_mirrored(&holder, &mut part, cx).is_ok());
         holds
     };
+
     let mut harness = mirror(1);
     let first = Arc::new(());
     let second = Arc::new(());
     assert!(claims(&mut harness, 1, &first) && !claims(&mut harness, 2, &second));
+
     harness.env.elapsed.set(MirrorReport::SILENCE_MAX);
     assert!(claims(&mut harness, 2, &second) && !claims(&mut harness, 1, &first));
+
     drop(second);
     assert!(claims(&mut harness, 1, &first));
 }
@@ -289,6 +311,7 @@ fn a_consumer_of_the_source_sees_no_truncation() {
             node: NODE,
             env: &harness.env,
         };
+
         let ends = [LeaderEpoch(0), LeaderEpoch(40)].map(|epoch| {
             let item = EpochLookupItem {
                 group,
@@ -297,6 +320,7 @@ fn a_consumer_of_the_source_sees_no_truncation() {
             };
             reader.epoch_end(&item).unwrap().end.0
         });
+
         let beyond = FetchItem {
             group,
             offset: Offset(9),
@@ -310,8 +334,10 @@ fn a_consumer_of_the_source_sees_no_truncation() {
         };
         (ends, reader.fetch(&beyond, options).is_ok())
     };
+
     let mut harness = mirror(1);
     assert_eq!(read(&harness), ([i64::MAX; 2], true));
+
     set_target(&mut harness, MirrorRole::Writable, 2);
     commit_all(&mut harness, Vec::new());
     assert_eq!(read(&harness), ([2, 2], false));

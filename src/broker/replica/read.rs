@@ -61,6 +61,7 @@ impl ReplicaReader<'_> {
         let is_follower_read =
             options.source == FetchSource::AnyReplica && self.replica.is_follower();
         self.check_readable(item.leader_epoch, is_follower_read)?;
+
         let partition = &self.replica.partition;
         let start = match options.source {
             // A standby that follows deletions trims its log as soon as it has passed the records.
@@ -76,6 +77,7 @@ impl ReplicaReader<'_> {
             log_start: start,
             ..FetchedPartition::default()
         };
+
         // A new leader's high watermark is not current until an entry of its term commits. The same
         // holds just after a leader transfer. Both take milliseconds, and an error would make the
         // client back off for longer.
@@ -86,6 +88,7 @@ impl ReplicaReader<'_> {
                 ..fetched
             })));
         }
+
         if is_follower_read && item.offset > end {
             // The follower may lag. Only the leader can decide that the offset is out of range.
             return Err(Error::OffsetNotAvailable);
@@ -96,6 +99,7 @@ impl ReplicaReader<'_> {
         if item.offset < start || is_beyond_end {
             return Err(Error::OffsetOutOfRange { start, end });
         }
+
         if item.offset < partition.local_start() {
             if is_follower_read {
                 return Err(Error::OffsetNotAvailable);
@@ -106,6 +110,7 @@ impl ReplicaReader<'_> {
                 ..fetched
             })));
         }
+
         let read_end = fetched.read_end(options.isolation);
         if item.offset >= read_end {
             if read_end < end {
@@ -115,11 +120,13 @@ impl ReplicaReader<'_> {
             }
             return Ok(PartitionRead::Done(Ok(fetched)));
         }
+
         let bytes_max = item.bytes_max;
         if bytes_max == 0 && !options.min_one_batch {
             let fetched = fetched.with_batches(Vec::new(), read_end, false);
             return Ok(PartitionRead::Done(Ok(fetched)));
         }
+
         let range = ReadRange {
             from: item.offset,
             end: read_end,
@@ -173,10 +180,12 @@ impl ReplicaReader<'_> {
             // A failed follower receives no new records.
             self.replica.check_health()?;
         }
+
         // During a leader transfer, the fetch waits until it can be redirected to the new leader.
         if self.replica.awaits_new_leader() {
             return Ok(());
         }
+
         if !is_follower_read {
             self.replica.check_is_leader(self.node)?;
         }
@@ -245,6 +254,7 @@ impl ReplicaReader<'_> {
         else {
             return Ok(FetchWithAborted::Complete(fetched));
         };
+
         let partition = &self.replica.partition;
         if let Some(error) = self.overtaken_error(item.offset) {
             return Err(error);
@@ -254,6 +264,7 @@ impl ReplicaReader<'_> {
             // transactions yet.
             return Err(Error::OffsetNotAvailable);
         }
+
         let aborted_index = partition.producers().aborted();
         let files: Vec<Offset> = aborted_index
             .overlapping_file_names(item.offset, end)
@@ -261,6 +272,7 @@ impl ReplicaReader<'_> {
         if files.iter().any(|name| !loaded_files.contains_key(name)) {
             return Ok(FetchWithAborted::NeedsSpillFiles(fetched, files));
         }
+
         fetched.aborted = partition.aborted_transactions(item.offset, end);
         let spilled = files
             .iter()
@@ -270,12 +282,14 @@ impl ReplicaReader<'_> {
         fetched
             .aborted
             .sort_unstable_by_key(|aborted| aborted.first_offset);
+
         // Omit compacted transactions, whose records and markers are gone. Without the marker, a
         // consumer would treat the producer's later records as aborted too.
         let compacted = self.env.compacted_end(self.replica.assignment.group);
         fetched
             .aborted
             .retain(|aborted| aborted.marker_offset >= compacted);
+
         Ok(FetchWithAborted::Complete(fetched))
     }
 
@@ -283,6 +297,7 @@ impl ReplicaReader<'_> {
     /// disk.
     pub(crate) fn list_offset(&self, item: &ListOffsetItem) -> Result<OffsetLookup> {
         self.check_ready_leader(item.leader_epoch)?;
+
         let group = item.group;
         let partition = &self.replica.partition;
         let start = partition.visible_start();
@@ -290,6 +305,7 @@ impl ReplicaReader<'_> {
             Isolation::Uncommitted => partition.high_watermark(),
             Isolation::Committed => partition.last_stable().max(start),
         };
+
         let resolved = |offset: Offset, epoch: Option<LeaderEpoch>| {
             OffsetLookup::Done(Ok(OffsetLookupResult {
                 offset,
@@ -305,10 +321,12 @@ impl ReplicaReader<'_> {
                 .or(partition.leading_epoch());
             resolved(offset, epoch.filter(|_| offset >= partition.local_start()))
         };
+
         let tier_state = partition
             .tier_state()
             .filter(|_| self.replica.assignment.settings.tiering.is_enabled);
         let no_match = OffsetLookup::Done(Ok(OffsetLookupResult::NONE));
+
         Ok(match item.query {
             OffsetQuery::Latest => resolved(end, partition.leading_epoch()),
             OffsetQuery::Earliest => with_local_epoch(start),
@@ -346,18 +364,21 @@ impl ReplicaReader<'_> {
     /// Handles OffsetForLeaderEpoch: returns the end offset of the requested leader epoch.
     pub(crate) fn epoch_end(&self, item: &EpochLookupItem) -> Result<EpochLookupResult> {
         self.check_ready_leader(item.current_epoch)?;
+
         let partition = &self.replica.partition;
         let current = partition.leading_epoch().unwrap_or(LeaderEpoch::UNKNOWN);
         let end = partition.high_watermark();
         let epoch_end = partition
             .epochs()
             .end_offset_for(item.requested_epoch, current, end);
+
         // The epoch may be the source's. Its consumer must not conclude that mirrored records were
         // truncated.
         let end_min = match partition.role().role {
             MirrorRole::Mirror => Some(Offset(i64::MAX)),
             _ => partition.role().promotion_offset,
         };
+
         let fallback = EpochLookupResult {
             epoch: end_min.map_or(LeaderEpoch::UNKNOWN, |_| item.requested_epoch.min(current)),
             end: end_min.unwrap_or(Offset(-1)),
@@ -408,6 +429,7 @@ impl ReplicaReader<'_> {
                 epoch: self.replica.leadership.epoch,
             });
         }
+
         let partition = &self.replica.partition;
         let status = partition.transaction_status(item.producer, item.epoch);
         match (partition.role().role, status) {

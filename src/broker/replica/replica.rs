@@ -108,6 +108,7 @@ impl Replica {
         let mut maintenance = MaintenanceState::new(restored.lost_aborts);
         maintenance.is_log_start_pending = restored.is_log_start_pending;
         maintenance.compaction_bound = restored.compaction_bound;
+
         Self {
             assignment,
             log_key,

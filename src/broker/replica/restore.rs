@@ -40,9 +40,11 @@ impl Replica {
                 ProducerStates::default(),
             ),
         };
+
         partition.become_leader(epoch, partition.high_watermark());
         partition.mark_ready();
         self.partition = partition;
+
         self.leadership = Leadership {
             leader: Some(local_node),
             epoch,
@@ -126,6 +128,7 @@ impl RestoredPartition {
             compaction_bound: log.settled_compaction_bound,
             ..Self::default()
         };
+
         let mut producers = ProducerStates::default();
         let mut is_complete = log.settled.index == LogIndex(0);
         if let Some(checkpoint) = &log.checkpoint {
@@ -138,6 +141,7 @@ impl RestoredPartition {
                 Err(_) => restored.failure = Some("the producers' checkpoint is malformed".into()),
             }
         }
+
         // A crash loses unflushed entries, and the checkpoint may have been written ahead of them.
         // If flushed entries are corrupt instead, the checkpoint remains valid for the entries
         // before them.
@@ -148,6 +152,7 @@ impl RestoredPartition {
             AckedDurability::MaybeLost => true,
         };
         let start = committed_log_start(log);
+
         if restored.checkpoint_index > consistent.index && log.corruption.is_empty() {
             restored.lost_aborts = producers.truncate(consistent.next_offset, start);
             // The journal's entries may open such a transaction again, without its marker.
@@ -155,13 +160,16 @@ impl RestoredPartition {
             restored.lost_aborts.retain(|lost| lost.first_offset < end);
             restored.checkpoint_index = consistent.index;
         }
+
         // Allow sequence gaps only if batches may be missing for good. Otherwise the entries after
         // the cut are in the journal or will be sent again, and they complete the producer state.
         if !is_complete || is_tail_lost {
             producers.assume_torn();
         }
+
         let end = log.settled.next_offset.max(start);
         restored.partition = Partition::restore(start, end, settled_epochs(log), producers);
+
         // Add committed entries to the producer state now. The log may settle them before consensus
         // delivers them again, and the next checkpoint must include them. Entries before the log
         // start are never delivered again, but a producer may retry their batches.
@@ -175,15 +183,18 @@ impl RestoredPartition {
         }
         replay_producer_state(&mut restored.partition, log, is_new, now);
         restored.checkpoint_index = checkpoint_index.max(committed);
+
         restored
             .partition
             .restore_topic_start(log.last().next_offset);
         restored.is_log_start_pending = restored.partition.local_start() > log.start.offset;
+
         if let Some(corruption) = log.corruption.first() {
             let base_offset = corruption.base_offset;
             let end_offset = corruption.next_offset;
             restored.failure = Some(format!("corrupt from offset {base_offset} to {end_offset}"));
         }
+
         restored
     }
 
@@ -214,27 +225,33 @@ pub(crate) fn checkpoint_after_lost_batches(
     };
     // All markers have the same size, which is the only way to recognize a lost one.
     let marker_bytes = marker.to_batch(ProducerId(0), ProducerEpoch(0), now).len() as u64;
+
     if let Some(checkpoint) = &log.checkpoint {
         ProducerStates::restore(&checkpoint.data, now).ok()?;
     }
+
     let settled = RestoredGroup {
         entries: Vec::new(),
         ..log.clone()
     };
     let mut restored = RestoredPartition::from_log(&settled, AckedDurability::OnOtherReplicas, now);
+
     for (end, bytes) in lost {
         let checkpoint_index = restored.checkpoint_index;
         if end.index <= checkpoint_index {
             continue;
         }
+
         let is_before = |index| checkpoint_index < index && index < end.index;
         replay_producer_state(&mut restored.partition, log, is_before, now);
         if *bytes == marker_bytes && restored.partition.producers().first_unstable().is_some() {
             return None;
         }
+
         restored.partition.record_lost_tail(end.next_offset);
         restored.checkpoint_index = end.index;
     }
+
     Some(restored.checkpoint())
 }
 
@@ -250,10 +267,12 @@ pub(super) fn read_only_partition(
     for term_start in &log.terms {
         epochs.record_batch(LeaderEpoch::of(term_start.term), term_start.offset);
     }
+
     let start = committed_log_start(log);
     let end = readable_end(log).max(start);
     let producers = std::mem::take(restored.producers_mut());
     let mut partition = Partition::restore(start, end, epochs, producers);
+
     let is_new = |index| index >= log.start.index && index > checkpoint_index;
     replay_producer_state(&mut partition, log, is_new, now);
     partition.restore_topic_start(end);

@@ -38,6 +38,7 @@ fn entries(batches: &[TestBatch]) -> Vec<LogEntry> {
             epoch: ProducerEpoch(0),
             base_sequence,
         };
+
         let mut builder = BatchBuilder::new(Codec::None);
         let mut data = match *batch {
             Abort(id) | Commit(id) => EndMarker {
@@ -54,6 +55,7 @@ fn entries(batches: &[TestBatch]) -> Vec<LogEntry> {
                 builder.finish()
             }
         };
+
         corelog_record::stamp(&mut data, Offset(offset), LeaderEpoch(1));
         LogEntry {
             index: LogIndex(offset as u64 + 1),
@@ -64,6 +66,7 @@ fn entries(batches: &[TestBatch]) -> Vec<LogEntry> {
             data: data.freeze(),
         }
     };
+
     (0..).zip(batches).map(entry).collect()
 }
 
@@ -80,6 +83,7 @@ fn replay(restored: RestoredPartition, entries: &[LogEntry]) -> Partition {
     let (checkpointed, new) =
         entries.split_at(entries.partition_point(|entry| entry.index <= restored.checkpoint_index));
     let mut partition = restored.partition;
+
     for entry in checkpointed {
         partition.commit_checkpointed(&BatchHeader::parse(&entry.data).unwrap());
     }
@@ -97,6 +101,7 @@ fn recovered_log(
 ) -> RestoredGroup {
     let mut partition = Partition::default();
     commit(&mut partition, &history[..checkpointed]);
+
     let checkpoint_index = LogIndex(checkpointed as u64);
     RestoredGroup {
         group: GroupId(7),
@@ -149,22 +154,26 @@ fn a_state_that_was_written_ahead_of_the_log_is_cut() {
         InTransaction(5, 0),
     ]);
     let log = recovered_log(&history, 3, 5, 9);
+
     let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
     assert_eq!(restored.checkpoint_index, LogIndex(5));
     let unended: Vec<_> = restored.lost_aborts.iter().map(|a| a.producer.0).collect();
     assert_eq!(unended, [2], "its marker is written again");
+
     let mut partition = restored.partition;
     for entry in &log.entries {
         partition.commit_checkpointed(&BatchHeader::parse(&entry.data).unwrap());
     }
     assert_eq!(partition.last_stable(), Offset(1));
     assert_eq!(aborted(&partition), [(4, 3)]);
+
     // A lost batch is no duplicate, and its producer may either retry it or continue after it.
     partition.become_leader(LeaderEpoch(2), Offset(5));
     partition.mark_ready();
     let next = BatchHeader::parse(&history[5].data).unwrap();
     let mut later = next;
     later.base_sequence = 8;
+
     for header in [next, later] {
         let admitted = partition.admit(
             &header,
@@ -173,6 +182,7 @@ fn a_state_that_was_written_ahead_of_the_log_is_cut() {
         let base = Offset(5);
         assert_eq!(admitted, Ok(BatchAdmission::Append { base }));
     }
+
     // New entries take the places of those that were lost.
     let end = history[6].clone();
     let mut header = BatchHeader::parse(&end.data).unwrap();
@@ -189,11 +199,13 @@ fn a_state_that_was_written_ahead_of_the_log_is_cut() {
 fn a_replica_that_gets_its_tail_back_has_complete_producer_state() {
     let history = entries(&[Plain(1, 0), Plain(1, 1), Plain(2, 0), Plain(2, 1)]);
     let log = recovered_log(&history, 2, 2, 4);
+
     let admitted = |durability| {
         let mut partition = RestoredPartition::from_log(&log, durability, NOW).partition;
         commit(&mut partition, &history[2..]);
         partition.become_leader(LeaderEpoch(2), Offset(4));
         partition.mark_ready();
+
         let mut later = BatchHeader::parse(&history[1].data).unwrap();
         later.base_sequence = 3;
         partition.admit(
@@ -201,6 +213,7 @@ fn a_replica_that_gets_its_tail_back_has_complete_producer_state() {
             AppendOrigin::Client(TransactionVerification::Unverified),
         )
     };
+
     assert_eq!(
         admitted(AckedDurability::OnOtherReplicas),
         Err(BatchRefusal::SequenceGap)
@@ -215,6 +228,7 @@ fn a_replica_that_gets_its_tail_back_has_complete_producer_state() {
 fn a_state_of_entries_that_were_replaced_is_cut() {
     let lost = entries(&[Plain(1, 0), Plain(1, 1), Plain(1, 2), Plain(1, 3)]);
     let mut log = recovered_log(&lost, 1, 2, 4);
+
     let mut newer = entries(&[
         Plain(1, 0),
         Plain(1, 1),
@@ -226,8 +240,10 @@ fn a_state_of_entries_that_were_replaced_is_cut() {
         entry.term = Term(2);
     }
     log.entries.extend_from_slice(&newer[2..]);
+
     let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
     assert_eq!(restored.checkpoint_index, LogIndex(1));
+
     let partition = replay(restored, &log.entries);
     let last_of = |id| {
         partition
@@ -251,9 +267,11 @@ fn a_lost_abort_is_written_again_after_an_election() {
     let mut log = recovered_log(&history, 1, 2, 5);
     log.hard_state.term = Term(2);
     log.hard_state.commit = LogIndex(2);
+
     let restored = RestoredPartition::from_log(&log, AckedDurability::MaybeLost, NOW);
     let unended: Vec<_> = restored.lost_aborts.iter().map(|a| a.producer.0).collect();
     assert_eq!(unended, [2]);
+
     let partition = replay(restored, &log.entries);
     let producer = partition.producers().get(ProducerId(2)).unwrap();
     assert_eq!(producer.transaction_start, Some(Offset(1)));
@@ -266,10 +284,12 @@ fn a_state_ahead_of_a_stale_tail_keeps_its_open_transactions() {
     let history = entries(&[Plain(1, 0), Plain(1, 1), InTransaction(2, 0), Plain(1, 2)]);
     let mut log = recovered_log(&history, 1, 3, 4);
     log.hard_state.term = Term(2);
+
     log.entries[0].kind = EntryKind::LogStart;
     log.entries[0].next_offset = Offset(1);
     log.entries[1].base_offset = Offset(1);
     log.entries[1].next_offset = Offset(2);
+
     let partition = replay(
         RestoredPartition::from_log(&log, AckedDurability::OnOtherReplicas, NOW),
         &history[1..],
@@ -286,6 +306,7 @@ fn a_state_of_a_lost_term_gives_way_to_the_tail_of_an_earlier_one() {
     let mut log = recovered_log(&lost, 1, 1, 3);
     log.hard_state.term = Term(3);
     log.entries = won[1..].to_vec();
+
     let partition = replay(
         RestoredPartition::from_log(&log, AckedDurability::OnOtherReplicas, NOW),
         &won[1..],
@@ -310,9 +331,11 @@ fn a_state_ahead_of_a_new_term_is_complete_if_all_was_flushed() {
         entry.term = Term(2);
     }
     let log = recovered_log(&history, 2, 5, 4);
+
     let mut partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
     commit(&mut partition, &log.entries);
     assert_eq!(aborted(&partition), [(2, 1)]);
+
     partition.become_leader(LeaderEpoch(3), Offset(5));
     partition.mark_ready();
     let admit = |id, sequence| {
@@ -323,6 +346,7 @@ fn a_state_ahead_of_a_new_term_is_complete_if_all_was_flushed() {
             AppendOrigin::Client(TransactionVerification::Unverified),
         )
     };
+
     let duplicate = |offset| BatchAdmission::Duplicate {
         base: Offset(offset),
         last: Offset(offset),
@@ -331,6 +355,7 @@ fn a_state_ahead_of_a_new_term_is_complete_if_all_was_flushed() {
         (admit(1, 0), admit(1, 1)),
         (Ok(duplicate(0)), Ok(duplicate(2)))
     );
+
     // The predecessors of these batches were refused before the restart, and must come first.
     assert_eq!(admit(1, 4), Err(BatchRefusal::SequenceGap));
     assert_eq!(admit(9, 1), Err(BatchRefusal::SequenceGap));
@@ -351,6 +376,7 @@ fn the_checkpoint_includes_entries_that_settle_early() {
     first.hard_state.commit = LogIndex(4);
     let mut boot = BootState::new(Vec::new(), Vec::new(), DirectoryLoss::default());
     boot.stash(vec![first.clone()]);
+
     let stashed = boot.stashed_checkpoint(first.group, NOW).unwrap();
     let restored = RestoredPartition::from_log(&first, AckedDurability::Local, NOW).checkpoint();
     assert_eq!((&stashed, stashed.index), (&restored, LogIndex(4)));
@@ -360,6 +386,7 @@ fn the_checkpoint_includes_entries_that_settle_early() {
     let mut partition = RestoredPartition::from_log(&next, AckedDurability::Local, NOW).partition;
     commit(&mut partition, &next.entries);
     assert_eq!(aborted(&partition), [(2, 2)]);
+
     partition.become_leader(LeaderEpoch(2), Offset(5));
     partition.mark_ready();
     let admit = |batch: &LogEntry| {
@@ -369,6 +396,7 @@ fn the_checkpoint_includes_entries_that_settle_early() {
             AppendOrigin::Client(TransactionVerification::Unverified),
         )
     };
+
     let base = Offset(1);
     let last = Offset(1);
     assert_eq!(
@@ -392,15 +420,18 @@ fn a_tail_that_all_replicas_lost_is_known_after_a_restart() {
         data: bytes::Bytes::copy_from_slice(&[0; 8]),
         ..history[1].clone()
     };
+
     for is_recorded in [true, false] {
         let surviving = if is_recorded { 2 } else { 1 };
         let mut log = recovered_log(&history, 0, surviving, 0);
         log.hard_state.commit = LogIndex(2);
+
         let mut partition =
             RestoredPartition::from_log(&log, AckedDurability::OnOtherReplicas, NOW).partition;
         partition.commit_checkpointed(&BatchHeader::parse(&history[0].data).unwrap());
         partition.become_leader(LeaderEpoch(2), end);
         partition.mark_ready();
+
         let later = BatchHeader::parse(&entries(&[Plain(1, 7)])[0].data).unwrap();
         let admitted = partition.admit(
             &later,
@@ -418,6 +449,7 @@ fn records_stay_deleted_if_the_log_start_was_not_applied() {
         settled_log_start: Offset(2),
         ..recovered_log(&history, 3, 3, 3)
     };
+
     let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
     assert_eq!(restored.partition.local_start(), Offset(2));
     assert!(
@@ -443,6 +475,7 @@ fn a_corrupt_partition_keeps_its_producers() {
         base_offset: Offset(6),
         next_offset: Offset(8),
     });
+
     let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
     let partition = read_only_partition(&log, restored.partition, restored.checkpoint_index, NOW);
     assert_eq!(partition.high_watermark(), Offset(8));
@@ -455,6 +488,7 @@ fn a_topic_that_was_deleted_and_made_again_takes_its_producers_back() {
     let mut deleted = DeletedTopics::default();
     deleted.record_topic(TopicId([1; 16]), "again");
     let later = BatchHeader::parse(&entries(&[Plain(1, 500)])[0].data).unwrap();
+
     let admit = |name| {
         let mut partition = deleted.new_partition(name);
         partition.become_leader(LeaderEpoch(1), Offset(0));
@@ -464,6 +498,7 @@ fn a_topic_that_was_deleted_and_made_again_takes_its_producers_back() {
             AppendOrigin::Client(TransactionVerification::Unverified),
         )
     };
+
     assert!(admit("again").is_ok());
     assert_eq!(admit("new"), Err(BatchRefusal::SequenceGap));
 }
@@ -477,6 +512,7 @@ fn restore_without(history: &[LogEntry], position: usize) -> Option<Partition> {
         term: lost.term,
         next_offset: lost.next_offset,
     };
+
     log.checkpoint = Some(checkpoint_after_lost_batches(
         &log,
         &[(end, lost.data.len() as u64)],
@@ -484,6 +520,7 @@ fn restore_without(history: &[LogEntry], position: usize) -> Option<Partition> {
     )?);
     log.settled = end;
     log.entries.drain(..position);
+
     let mut partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
     commit(&mut partition, &log.entries);
     Some(partition)
@@ -501,9 +538,11 @@ fn producers_go_on_behind_a_batch_that_is_given_up_unless_it_may_be_a_marker() {
         Plain(1, 2),
     ]);
     assert!(restore_without(&history, 2).is_none());
+
     let mut partition = restore_without(&history[..6], 4).unwrap();
     assert_eq!(aborted(&partition), [(2, 1)]);
     assert_eq!(partition.last_stable(), Offset(3));
+
     let base = Offset(6);
     partition.become_leader(LeaderEpoch(2), base);
     partition.mark_ready();
@@ -514,6 +553,7 @@ fn producers_go_on_behind_a_batch_that_is_given_up_unless_it_may_be_a_marker() {
             AppendOrigin::Client(TransactionVerification::Unverified),
         ) == Ok(BatchAdmission::Append { base })
     };
+
     assert_eq!([0, 4, 5, 6].map(is_new), [false, true, false, true]);
 }
 
@@ -526,6 +566,7 @@ fn a_start_does_not_revive_the_producers_before_a_promotion() {
         producers_from: Some(end),
         ..RoleState::default()
     };
+
     let mut history = entries(&[Plain(1, 0)]);
     history.push(LogEntry {
         index: LogIndex(2),
@@ -538,9 +579,11 @@ fn a_start_does_not_revive_the_producers_before_a_promotion() {
         .encode(),
         ..history[0].clone()
     });
+
     for checkpointed in [0, 1] {
         let mut log = recovered_log(&history, 0, 2, checkpointed);
         log.hard_state.commit = LogIndex(2);
+
         let partition = RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
         assert_eq!(*partition.role(), role);
         assert!(partition.producers().is_empty());
@@ -576,11 +619,14 @@ fn a_start_raises_the_local_start_to_a_committed_topic_start() {
         ..history[2].clone()
     });
     let mut log = recovered_log(&history, 0, 4, 0);
+
     let uncommitted = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
     assert_eq!(uncommitted.partition.tier_state(), None);
+
     log.hard_state.commit = LogIndex(4);
     let restored = RestoredPartition::from_log(&log, AckedDurability::Local, NOW);
     assert!(restored.is_log_start_pending);
+
     let partition = replay(restored, &history[..3]);
     assert_eq!(tier_offsets(&partition), [2, 2, 3]);
     assert_eq!(partition.high_watermark(), Offset(3));
@@ -596,14 +642,17 @@ fn a_checkpoint_ahead_of_the_log_is_cut_but_not_below_the_local_start() {
     ] {
         let mut ahead = Partition::default();
         ahead.commit_control(&tier_sections(uploaded));
+
         let mut log = recovered_log(&history, 2, 5, 9);
         log.checkpoint.as_mut().unwrap().data = ahead.producers().checkpoint();
         log.start.offset = Offset(local_start);
         // After an election, only the two settled entries certainly match the checkpoint.
         log.hard_state.term = Term(2);
+
         let mut partition =
             RestoredPartition::from_log(&log, AckedDurability::Local, NOW).partition;
         assert_eq!(tier_offsets(&partition), expected);
+
         partition.commit_control(&tier_sections(0..1));
         let replayed_end = if expected[1] > 1 { expected[2] } else { 1 };
         assert_eq!(

@@ -86,6 +86,7 @@ impl RetentionReads {
             self.location = location.cloned();
             self.discard_verification();
         }
+
         self.footers = match self.footers {
             FooterCheck::Running => FooterCheck::Running,
             _ if offsets.is_empty() => FooterCheck::Unneeded,
@@ -124,6 +125,7 @@ impl Replica {
         let Some(retention) = &self.maintenance.tier_retention else {
             return false;
         };
+
         let reads = &retention.reads;
         !reads.is_running
             && (reads.due_footers(now).is_some() || reads.due_index(now).is_some())
@@ -134,6 +136,7 @@ impl Replica {
     pub(crate) fn begin_retention_reads(&mut self, now: Monotonic) -> Option<RetentionReadRequest> {
         let epoch = self.partition.leading_epoch();
         let epoch = epoch.filter(|_| self.needs_retention_reads(now))?;
+
         let key = self.assignment.key;
         let prefix = PartitionPrefix {
             topic_id: key.topic,
@@ -141,12 +144,14 @@ impl Replica {
         };
         let start = self.latest_local_start();
         let state = self.latest_state()?.clone();
+
         let reads = &mut self.maintenance.tier_retention.as_mut()?.reads;
         let footers_end = reads.due_footers(now);
         if footers_end.is_some() {
             reads.footers = FooterCheck::Running;
         }
         reads.is_running = true;
+
         Some(RetentionReadRequest {
             epoch,
             prefix,
@@ -172,10 +177,12 @@ impl Replica {
         else {
             return;
         };
+
         let now = cx.env.now();
         let retry_at = now + cx.env.tier_options().commit_interval();
         let reads = &mut retention.reads;
         reads.is_running = false;
+
         match outcome.index {
             Some(Ok(index)) => {
                 reads
@@ -187,11 +194,13 @@ impl Replica {
             Some(Err(_)) => reads.index_retry_at = retry_at,
             None => {}
         }
+
         if reads.footers != FooterCheck::Running {
             return;
         }
         let verified = |end| FooterCheck::Verified { end, at: now };
         reads.footers = outcome.verified_end.map_or(FooterCheck::Unneeded, verified);
+
         if let Some(error) = outcome.footer_error {
             reads.footers_retry_at = retry_at;
             if error.is_object_lost() && self.may_propose() {

@@ -43,6 +43,7 @@ pub(super) fn expire_rows(
     let mut parent_end = None;
     // The size of all uploaded records after the row at hand.
     let mut newer_bytes = 0;
+
     loop {
         newer_bytes += rows.iter().map(ObjectRow::retained_bytes).sum::<u64>();
         let mut first_kept = None;
@@ -54,16 +55,19 @@ pub(super) fn expire_rows(
             }
             expiry.end = expiry.end.max(row.end);
         }
+
         let Some(row) = first_kept else {
             // The rows after a parent wait for the next round. So one index per level is enough.
             expiry.end = parent_end.unwrap_or(expiry.end);
             expiry.kept_from = parent_end;
             return expiry;
         };
+
         expiry.kept_from = Some(row.start.max(expiry.end));
         if !row.is_index() || !limits.may_delete_part(&row, newer_bytes) {
             return expiry;
         }
+
         let is_named =
             |index: &&IndexObject| (index.row.name, index.row.level) == (row.name, row.level);
         let Some(index) = indexes.iter().find(is_named) else {

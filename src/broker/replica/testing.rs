@@ -192,6 +192,7 @@ impl ReplicaHarness {
     pub(super) fn restored(replica_count: u32, restored: RestoredPartition) -> Self {
         let mut image = MetadataImage::default();
         let _ = image.apply(&MetadataRecord::ProducerIds { next: 1000 });
+
         let key = PartitionKey {
             topic: TopicId([1; 16]),
             partition: PartitionIndex(0),
@@ -204,6 +205,7 @@ impl ReplicaHarness {
             replica_count,
             settings: image.topic_settings(key.topic),
         };
+
         Self {
             env: MockEnv::default(),
             replica: Replica::new(assignment, restored, GroupTableKey::Id(GroupId(7))),
@@ -231,6 +233,7 @@ impl ReplicaHarness {
             events: &mut self.events,
             effects: &mut self.effects,
         };
+
         step(&mut self.replica, &mut cx);
         self.replica.notify_watches(&mut self.effects);
         std::mem::take(&mut self.events)
@@ -248,6 +251,7 @@ impl ReplicaHarness {
             leader: Some(node),
             epoch: LeaderEpoch::of(self.term),
         };
+
         let end = self.replica.partition().high_watermark();
         self.step(|replica, cx| replica.handle_role_change(leadership, role, end, cx))
     }
@@ -289,6 +293,7 @@ impl ReplicaHarness {
             else {
                 continue;
             };
+
             self.last_index = self.last_index.next();
             let header = BatchHeader::parse(&data)
                 .ok()
@@ -302,6 +307,7 @@ impl ReplicaHarness {
                 data,
             });
         }
+
         self.step(|replica, cx| replica.apply_committed(&entries, true, cx))
     }
 }
@@ -336,8 +342,10 @@ fn build_batch(
     if verified == TransactionVerification::ByEpoch {
         builder.transactional();
     }
+
     builder.push(NOW, None, Some(b"value"), &[]).unwrap();
     let batch: BytesMut = builder.finish();
+
     BatchAppend {
         appender: Appender::Produce(RequestItemId::new(1, item)),
         origin: AppendOrigin::Client(verified),

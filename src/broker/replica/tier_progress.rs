@@ -112,6 +112,7 @@ impl TierProgress {
             last.offsets.end = dropped.offsets.end;
             last.error.kind = ErrorKind::Corrupt;
         }
+
         index < LOSSES_MAX
     }
 

@@ -62,6 +62,7 @@ impl Replica {
         if timestamp_max != TimestampMs::NONE {
             return timestamp_max;
         }
+
         let written_before = env.written_before(self.assignment.group, end);
         written_before.unwrap_or_else(|| env.wall())
     }
@@ -102,6 +103,7 @@ impl Replica {
             return segments_start;
         };
         let segments = self.check_segments(times, cx)?;
+
         let settings = &self.assignment.settings;
         let age = settings.retention_age.filter(|_| settings.cleanup.delete);
         let bytes = settings.retention_bytes.filter(|_| settings.cleanup.delete);
@@ -110,6 +112,7 @@ impl Replica {
             recent_from: times.recent_from,
             bytes_kept: bytes.map(|bytes| bytes.saturating_sub(segments.bytes_after_uploaded)),
         };
+
         let reads = &mut self
             .maintenance
             .tier_retention
@@ -117,6 +120,7 @@ impl Replica {
             .reads;
         let rows = expire_rows(state, reads.indexes(), limits);
         reads.request_index(rows.unread_index);
+
         // Timestamps need not ascend, so an expired segment must wait for all rows before it.
         let local_start = self.partition.local_start();
         let has_earlier_rows = rows.kept_from.is_some_and(|kept| kept < local_start);
@@ -135,6 +139,7 @@ impl Replica {
         else {
             return true;
         };
+
         let settings = &self.assignment.settings;
         let only_ages = state.uploaded_end() == uploaded_end
             && settings
@@ -149,6 +154,7 @@ impl Replica {
             .tier_options()
             .commit_interval()
             .max(age / IDLE_MOVES_MAX);
+
         start > self.partition.local_start() || cx.env.now().since(moved_at) >= interval
     }
 
@@ -216,6 +222,7 @@ impl Replica {
     ) -> Option<Offset> {
         let committed_end = self.partition.tier_state()?.uploaded_end();
         let uploaded_end = committed_end.min(self.latest_state()?.uploaded_end());
+
         let applies = self.assignment.settings.tiering.allows_uploads()
             && !cx.env.tier_options().is_read_only;
         let limits_end = self
@@ -259,6 +266,7 @@ impl Replica {
             age: tiering.local_retention_age,
             bytes: tiering.local_retention_bytes,
         };
+
         let group = self.assignment.group;
         Some(cx.env.tiered_retention(group, times, limits, uploaded_end))
     }
@@ -269,11 +277,13 @@ impl Replica {
         if !self.assignment.settings.tiering.requests_deletion() {
             return None;
         }
+
         let state = self.latest_state()?;
         let local_start = self.latest_local_start();
         let start = self
             .limit_to_reverse_end(local_start, now, cx)
             .max(state.topic_start());
+
         let drops_rows = start == local_start && state.uploaded_end() > start;
         (drops_rows || start > state.topic_start()).then_some(start)
     }
@@ -281,6 +291,7 @@ impl Replica {
     /// Proposes the topic start `start`. If all later records are local, this drops their rows too.
     fn give_up_uploaded(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
         self.record_forced_release(start, cx);
+
         match self.latest_state().cloned() {
             Some(mut state) if start == self.latest_local_start() => {
                 state.drop_all_rows(start);

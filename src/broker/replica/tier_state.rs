@@ -61,6 +61,7 @@ impl Replica {
         if let Some(latest) = self.latest_state() {
             state.advance_topic_start(latest.topic_start());
         }
+
         let states = self.propose_entry(state, cx);
         states.commits_until_rows = states.count;
     }
@@ -85,11 +86,13 @@ impl Replica {
         if start <= latest.topic_start() {
             return;
         }
+
         let mut state = latest.clone();
         state.advance_topic_start(start);
         // An empty mirror skips to its source's start. If a recovery has emptied it, the objects at
         // the skipped offsets may be the only copy of their records.
         state.advance_origin(self.maintenance.leading_fillers_end);
+
         if state.origin() > latest.origin() {
             self.propose_tier_state(state, cx);
         } else {
@@ -143,6 +146,7 @@ impl Replica {
         cx: &mut ReplicaContext<'_>,
     ) -> &'a mut UncommittedStates {
         assert!(state.uploaded_end() <= self.partition.high_watermark());
+
         let sections = ControlSections {
             tier: Some(state.clone()),
             ..ControlSections::default()

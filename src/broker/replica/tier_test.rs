@@ -49,10 +49,12 @@ pub(super) fn state_with(offsets: Range<i64>) -> TierState {
 fn enabled_leader() -> ReplicaHarness {
     let mut harness = ReplicaHarness::new(3);
     harness.lead();
+
     for sequence in 0..20 {
         harness.append(batch(0, 5, sequence));
     }
     harness.commit();
+
     harness.replica.assignment.settings.tiering.is_enabled = true;
     harness
 }
@@ -102,11 +104,13 @@ fn round_with(
     };
     let mut plan = None;
     harness.step(|replica, cx| plan = replica.plan_deletion(time, cx));
+
     meanwhile(harness);
     if let Some(plan) = plan {
         harness
             .step(|replica, cx| replica.execute_deletion(plan, DeletionPermit { time: NOW }, cx));
     }
+
     committed(harness)
 }
 
@@ -122,6 +126,7 @@ fn verify(harness: &mut ReplicaHarness, end: i64, error: Option<ErrorKind>) {
         round(harness),
         "nothing is verified yet"
     );
+
     let request = harness
         .replica
         .begin_retention_reads(harness.env.now())
@@ -148,9 +153,11 @@ fn change_location(harness: &mut ReplicaHarness) {
 #[test]
 fn the_first_state_includes_the_trims_around_it() {
     let mut harness = enabled_leader();
+
     trim(&mut harness, 3);
     harness.step(Replica::begin_tier_state);
     trim(&mut harness, 5);
+
     assert_eq!(committed(&mut harness), [5, 5, 5]);
     assert_eq!(
         harness.replica.partition.tier_state().unwrap().origin(),
@@ -162,11 +169,13 @@ fn the_first_state_includes_the_trims_around_it() {
 #[test]
 fn trims_and_uploads_neither_delay_nor_undo_each_other() {
     let mut harness = tiered_leader();
+
     trim(&mut harness, 3);
     upload(&mut harness, 10..15);
     trim(&mut harness, 4);
     assert!(!harness.replica.may_propose_tier_state());
     assert_eq!(committed(&mut harness), [4, 4, 15]);
+
     trim(&mut harness, 18);
     upload(&mut harness, 15..17);
     assert_eq!(committed(&mut harness), [18, 18, 18]);
@@ -177,9 +186,11 @@ fn proposals_of_an_earlier_leadership_block_nothing() {
     let mut harness = tiered_leader();
     upload(&mut harness, 10..15);
     trim(&mut harness, 4);
+
     harness.effects.consensus_inputs.clear();
     harness.elect(NodeId(2));
     harness.lead();
+
     trim(&mut harness, 4);
     upload(&mut harness, 10..12);
     assert_eq!(committed(&mut harness), [4, 4, 12]);
@@ -191,6 +202,7 @@ fn local_retention_stops_at_the_uploaded_end_and_keeps_the_last_record() {
     verify(&mut harness, 10, None);
     assert_eq!(harness.replica.local_retention_demand(), Some(Offset(20)));
     assert_eq!(round(&mut harness), [0, 10, 10]);
+
     upload(&mut harness, 10..20);
     verify(&mut harness, 20, None);
     assert_eq!(round(&mut harness), [0, 19, 20]);
@@ -200,6 +212,7 @@ fn local_retention_stops_at_the_uploaded_end_and_keeps_the_last_record() {
 #[test]
 fn only_a_lost_object_cuts_the_state() {
     use ErrorKind::{Corrupt, Misconfigured, Missing, Unavailable};
+
     for (kind, end) in [
         (Missing, 10),
         (Corrupt, 10),
@@ -224,6 +237,7 @@ fn a_planned_local_drop_is_decided_again() {
         |harness| harness.env.elapsed.set(Duration::from_secs(60)),
         |harness| drop(harness.lead()),
     ];
+
     for change in changes {
         let mut harness = tiered_leader();
         verify(&mut harness, 10, None);
@@ -236,11 +250,14 @@ fn expired_segments_wait_for_the_rows_before_them() {
     let mut harness = tiered_leader();
     verify(&mut harness, 10, None);
     round(&mut harness);
+
     harness.env.retention.set(Some(Offset(15)));
     assert_eq!(round(&mut harness), [0, 10, 10]);
+
     harness.replica.assignment.settings.retention_bytes = Some(0);
     harness.replica.assignment.settings.cleanup.delete = false;
     assert_eq!(round(&mut harness), [0, 10, 10]);
+
     harness.replica.assignment.settings.cleanup.delete = true;
     assert_eq!(round(&mut harness), [15, 15, 15]);
 }
@@ -251,10 +268,12 @@ fn turning_off_needs_both_current_settings_and_precedes_compaction() {
     verify(&mut harness, 10, None);
     upload(&mut harness, 10..15);
     round(&mut harness);
+
     harness.env.elapsed.set(Duration::from_secs(3600));
     harness.replica.assignment.settings.tiering.is_enabled = false;
     harness.replica.assignment.settings.cleanup.compact = true;
     assert_eq!(round(&mut harness), [0, 10, 15]);
+
     let set_deletion = |harness: &mut ReplicaHarness, deletes| {
         harness
             .replica
@@ -268,9 +287,11 @@ fn turning_off_needs_both_current_settings_and_precedes_compaction() {
         round_with(&mut harness, |harness| set_deletion(harness, false)),
         [0, 10, 15]
     );
+
     set_deletion(&mut harness, true);
     assert_eq!(round(&mut harness), [10, 10, 10]);
     assert_eq!(harness.env.compacted.get(), None);
+
     round(&mut harness);
     assert_eq!(harness.env.compacted.get(), Some(Offset(20)));
 }
@@ -283,6 +304,7 @@ fn an_index_row_expires_in_parts_only_once_it_is_read() {
     };
     let mut state = TierState::new(Offset(0));
     let mut indexes = Vec::new();
+
     for offset in 0..300 {
         state
             .push_row(row(offset..offset + 1, TimestampMs(offset)))
@@ -293,6 +315,7 @@ fn an_index_row_expires_in_parts_only_once_it_is_read() {
             indexes.push(index);
         }
     }
+
     for (end, unread_end) in [
         (1, 0),
         (37, 0),
@@ -307,6 +330,7 @@ fn an_index_row_expires_in_parts_only_once_it_is_read() {
             bytes_kept,
         };
         let by_size = limits(None, 0, Some(i64::abs_diff(end, 300)));
+
         for limits in [
             limits(Some(end), 300, None),
             limits(Some(300), end, None),
@@ -326,6 +350,7 @@ fn an_idle_partition_moves_its_topic_start_seldom() {
     verify(&mut harness, 10, None);
     round(&mut harness);
     harness.step(|replica, cx| replica.record_topic_start_move(cx));
+
     let check = |harness: &mut ReplicaHarness, seconds, start, expected| {
         harness.env.elapsed.set(Duration::from_secs(seconds));
         harness.step(|replica, cx| {
@@ -333,10 +358,12 @@ fn an_idle_partition_moves_its_topic_start_seldom() {
             assert_eq!(is_due, expected, "{start} after {seconds} s");
         });
     };
+
     check(&mut harness, 0, 11, true);
     // A 256th of the default week is 2,362 s.
     check(&mut harness, 2300, 10, false);
     check(&mut harness, 2400, 10, true);
+
     upload(&mut harness, 10..15);
     harness.commit();
     check(&mut harness, 29, 10, false);

@@ -65,12 +65,15 @@ mod tests {
                 .replica
                 .check_transactional_offsets(PRODUCER, verified)
         };
+
         assert_eq!(
             check(&harness, TransactionVerification::AfterMarker(None)),
             Ok(())
         );
+
         harness.append(transactional(0, PRODUCER.id.0, 0));
         assert_eq!(check(&harness, TransactionVerification::Unverified), Ok(()));
+
         let marker = MarkerItem {
             group: GroupId(7),
             producer: PRODUCER.id,
@@ -81,6 +84,7 @@ mod tests {
             },
             epoch_rule: MarkerEpochRule::AtLeast,
         };
+
         // The marker is held during a leader transfer that fails.
         harness.replica.begin_transfer();
         harness.step(|replica, cx| replica.append_marker(&marker, Appender::Internal, cx));
@@ -88,6 +92,7 @@ mod tests {
             check(&harness, TransactionVerification::Unverified),
             Err(Error::Unavailable)
         );
+
         harness.step(Replica::end_transfer);
         for late in [
             TransactionVerification::Unverified,

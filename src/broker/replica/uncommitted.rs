@@ -63,6 +63,7 @@ impl Replica {
         if self.is_commit_overdue(cx.env.now()) {
             return Err(Error::NotEnoughReplicas);
         }
+
         if FREE_BUDGET_DIVISOR * backlog_bytes + bytes <= cx.env.unsettled_bytes_free() {
             Ok(AppendCapacity::Available)
         } else {
@@ -93,11 +94,13 @@ impl Replica {
         if self.batches.uncommitted.waiting_since.is_none() {
             return;
         }
+
         let backlog = std::mem::take(&mut self.batches.uncommitted);
         let remaining_bytes = backlog.bytes.saturating_sub(bytes);
         if remaining_bytes > 0 && self.partition.high_watermark() < self.partition.next_offset() {
             self.record_proposal(remaining_bytes, cx);
         }
+
         if backlog.has_warned {
             let partition = self.partition_label(cx);
             tracing::info!(partition, "records commit again, and new ones are accepted");
@@ -112,9 +115,11 @@ impl Replica {
         if !self.is_commit_overdue(cx.env.now()) {
             return;
         }
+
         let uncommitted = &mut self.batches.uncommitted;
         let bytes = uncommitted.bytes;
         let has_held_batches = std::mem::take(&mut uncommitted.has_held_batches);
+
         if !std::mem::replace(&mut uncommitted.has_warned, true) {
             tracing::warn!(
                 partition = self.partition_label(cx),
@@ -122,6 +127,7 @@ impl Replica {
                  refused until they commit. A replica's disk may be full; `corelog cluster health` names it"
             );
         }
+
         if has_held_batches {
             // The retry refuses each batch, because the commit is overdue.
             self.retry_held_batches(cx);

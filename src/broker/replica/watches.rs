@@ -94,6 +94,7 @@ impl Replica {
         if watch.is_notice_due() && watch.report(id, effects).has_ended {
             return;
         }
+
         watches.armed.insert(id, watch);
     }
 
@@ -103,6 +104,7 @@ impl Replica {
         if self.watch_count() == 0 {
             return;
         }
+
         let state = ReadableState::of(self);
         let watches = self.watches.as_mut().expect("a watch is armed");
         let previous = std::mem::replace(&mut watches.checked, state);
@@ -120,6 +122,7 @@ impl Replica {
             if watch.has_reported && !watch.is_notice_due() {
                 return true;
             }
+
             !watch.report(*id, effects).has_ended
         });
     }

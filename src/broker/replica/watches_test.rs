@@ -24,6 +24,7 @@ fn limits(threshold_bytes: u64, total_bytes: u64) -> WatchLimits {
 fn watched(isolation: Isolation, limits: WatchLimits) -> ReplicaHarness {
     let mut harness = ReplicaHarness::new(1);
     harness.lead();
+
     let request = WatchRequest {
         id: ID,
         generation: 1,

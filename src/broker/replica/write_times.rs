@@ -46,24 +46,28 @@ impl WriteTimes {
             wall,
             interval,
         } = time;
+
         let last_sampled_at = self.samples.back().map(|(_, since)| *since);
         if last_sampled_at.is_none_or(|last_sampled_at| {
             now.since(last_sampled_at) >= interval / SAMPLES_PER_INTERVAL
         }) {
             self.samples.push_back((end, now));
         }
+
         while let Some((sampled_end, since)) = self.samples.front()
             && now.since(*since) >= interval
         {
             self.recent_from = *sampled_end;
             self.samples.pop_front();
         }
+
         let last_write_time = match self.last_end {
             // The clock may have been ahead at that time.
             Some((last_end, since)) if last_end == end => since.min(timestamp),
             _ => timestamp,
         };
         self.last_end = Some((end, last_write_time));
+
         RetentionTimes {
             now: wall,
             recent_from: self.recent_from,
@@ -85,10 +89,12 @@ mod tests {
             let mut write_times = WriteTimes::default();
             let mut times: Vec<Monotonic> = Vec::new();
             let mut now = Monotonic::default();
+
             for _ in 0..2000 {
                 let step = Duration::from_millis(1000 + random.below(200));
                 now = now + step;
                 times.extend((0..random.below(3)).map(|_| now));
+
                 let check_time = RetentionCheckTime {
                     now,
                     wall: TimestampMs(0),
@@ -97,6 +103,7 @@ mod tests {
                 let ages =
                     write_times.observe(Offset(times.len() as i64), check_time, check_time.wall);
                 assert!(write_times.samples.len() <= SAMPLES_PER_INTERVAL as usize + 1);
+
                 let old_count = usize::try_from(ages.recent_from.0).unwrap();
                 let age = |time: &Monotonic| now.since(*time);
                 assert!(times[..old_count].iter().all(|time| age(time) >= interval));

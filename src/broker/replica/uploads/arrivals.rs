@@ -64,14 +64,17 @@ mod tests {
             arrivals.observe(Offset(second + 1), Offset(0), time_at(second));
         }
         assert!(arrivals.samples.len() < 50);
+
         let now = time_at(DAY_SECONDS);
         for second in (0..DAY_SECONDS).step_by(97) {
             assert!(arrivals.age_of(Offset(second), now) >= now.since(time_at(second)));
         }
+
         // A record that follows an object doesn't inherit the age of that object's records.
         let end = Offset(DAY_SECONDS);
         arrivals.observe(end.plus(1), end, now);
         assert_eq!(arrivals.age_of(end, now), Duration::ZERO);
+
         arrivals.forget_below(end);
         assert_eq!(arrivals.samples.len(), 1);
     }

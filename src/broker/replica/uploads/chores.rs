@@ -89,6 +89,7 @@ impl ChoreSchedule {
         if self.location.as_ref() == location {
             return;
         }
+
         if self.location.is_some() {
             self.plan_audit(time);
         }

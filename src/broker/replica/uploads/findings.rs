@@ -69,6 +69,7 @@ impl UploadingLeader<'_, '_> {
                 .iter()
                 .filter_map(|lost| lost.within(&retained)),
         );
+
         report
             .unnamed
             .retain(|name, _| self.is_leftover(*name, view));
@@ -96,6 +97,7 @@ impl UploadingLeader<'_, '_> {
                     &format!(". The disks still have the offsets from {start} on");
             }
         }
+
         Some(())
     }
 
@@ -107,6 +109,7 @@ impl UploadingLeader<'_, '_> {
         aborted: Vec<AbortedSpan>,
     ) -> Option<DataObject> {
         self.check_current(view)?;
+
         self.finish_object(builder, aborted, self.rt.random(), view.state.clone())
     }
 

@@ -76,6 +76,7 @@ impl LeaderUploads {
         let random_part = |whole: Duration| whole.mul_f64(rt.random() as f64 / u64::MAX as f64);
         let delay_max = options.upload_delay_max;
         let now = rt.now();
+
         Self {
             epoch,
             began_at: now,
@@ -127,6 +128,7 @@ impl Replica {
             ))
         };
         let mut uploads = self.uploads.take().unwrap_or_else(begin);
+
         let mut leader = UploadingLeader {
             replica: self,
             cx,
@@ -138,6 +140,7 @@ impl Replica {
         };
         leader.follow_partition();
         let output = step(&mut leader);
+
         self.uploads = Some(uploads);
         Some(output)
     }
@@ -156,6 +159,7 @@ impl UploadingLeader<'_, '_> {
         self.propose_if_due();
         self.refresh_progress();
         self.uploads.schedule.advance(self.now, self.options);
+
         Chore::ALL.map(|chore| self.is_due(chore).then_some(chore))
     }
 
@@ -208,6 +212,7 @@ impl UploadingLeader<'_, '_> {
     ) -> Option<DataObject> {
         self.uploads.reading.take_if(|id| *id == claim.id)?;
         self.uploads.read_failure = None;
+
         // This also refuses a read that the local start has overtaken, whose aborted transactions
         // may be incomplete.
         let is_next = claim.offsets.start == self.objects_end();
@@ -268,11 +273,13 @@ impl UploadingLeader<'_, '_> {
         if !self.is_merge_due() {
             return None;
         }
+
         let prefix = self.prefix();
         let epoch = self.uploads.epoch;
         let pipeline = self.pipeline_mut();
         let rows = pipeline.rows_to_merge()?;
         let index = IndexObject::new(prefix, rows, epoch, IndexObject::random_after(rows));
+
         pipeline.begin_merge(&index);
         Some(index)
     }
@@ -309,6 +316,7 @@ impl UploadingLeader<'_, '_> {
                 epoch: self.uploads.epoch,
             };
         }
+
         DeletableObjects {
             origin: self.state().origin(),
             topic_start: self.state().topic_start(),
@@ -343,15 +351,18 @@ impl UploadingLeader<'_, '_> {
                 self.uploads.pipeline = None;
             }
         }
+
         if !self.pipeline().is_some_and(UploadPipeline::is_storing) {
             self.uploads.put_error = None;
         }
+
         let objects_end = self.objects_end();
         let waiting = self.waiting_offsets();
         let uploads = &mut *self.uploads;
         uploads
             .read_failure
             .take_if(|(offset, ..)| *offset != objects_end);
+
         uploads.arrivals.forget_below(waiting.start);
         if !waiting.is_empty() {
             uploads.arrivals.observe(waiting.end, objects_end, self.now);
@@ -447,6 +458,7 @@ impl UploadingLeader<'_, '_> {
     fn refresh_progress(&mut self) {
         let (waiting_bytes, waiting_for) = self.measure_backlog();
         let obstacle = self.find_obstacle();
+
         let progress = self.replica.tier_progress.get_or_insert_default();
         progress.waiting_bytes = waiting_bytes;
         progress.waiting_for = waiting_for;
@@ -459,6 +471,7 @@ impl UploadingLeader<'_, '_> {
         if waiting.is_empty() {
             return (0, Duration::ZERO);
         }
+
         let group = self.replica.assignment.group;
         let mut age = self.uploads.arrivals.age_of(waiting.start, self.now);
         if waiting.start < self.uploads.inherited_end
@@ -467,6 +480,7 @@ impl UploadingLeader<'_, '_> {
         {
             age = age.max(Duration::from_millis(age_ms));
         }
+
         (self.log.estimate_bytes(group, waiting), age)
     }
 
@@ -475,12 +489,14 @@ impl UploadingLeader<'_, '_> {
         let partition = &self.replica.partition;
         let offset = self.objects_end();
         let corrupt = |reason| Some(UploadObstacle::CorruptRecords { offset, reason });
+
         if !tiering.allows_uploads() {
             return tiering.is_enabled.then_some(UploadObstacle::CopyDisabled);
         }
         if self.options.is_read_only {
             return Some(UploadObstacle::ReadOnly);
         }
+
         if let Err(error) = self.replica.check_health() {
             return corrupt(error.to_string());
         }
@@ -490,6 +506,7 @@ impl UploadingLeader<'_, '_> {
         if let Some((.., ReadFailure::Unreadable(reason))) = &self.uploads.read_failure {
             return corrupt(reason.clone());
         }
+
         let is_blocked = partition.last_stable() <= offset
             && self.uploads.arrivals.age_of(offset, self.now) >= self.options.commit_interval()
             && self.are_records_due(partition.high_watermark());

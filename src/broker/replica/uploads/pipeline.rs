@@ -57,15 +57,18 @@ impl UploadPipeline {
             self.merging.take_if(|name| name.next <= start);
             self.collect_stored();
         }
+
         if committed.findings() != self.base.findings() {
             let states = [&mut self.base, &mut self.stored].into_iter();
             for state in states.chain(&mut self.proposed) {
                 state.copy_findings(committed);
             }
         }
+
         if let Some(proposed) = self.proposed.take_if(|proposed| proposed == committed) {
             self.base = proposed;
         }
+
         // A proposal that left no trace may have committed, and been cut off for a lost object.
         if self.base != *committed || is_settled && self.proposed.is_some() {
             *self = Self::new(committed);

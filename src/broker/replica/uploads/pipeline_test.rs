@@ -23,6 +23,7 @@ fn push_object(pipeline: &mut UploadPipeline, random: u64) -> ObjectName {
         random,
         kind: ObjectKind::Data,
     };
+
     pipeline.push(ObjectRow {
         name,
         start,
@@ -42,12 +43,14 @@ fn a_trim_abandons_only_the_objects_that_it_passes() {
     let names = [1, 2, 3].map(|random| push_object(&mut pipeline, random));
     pipeline.mark_stored(names[1]);
     assert_eq!(pipeline.take_proposal(Offset(0)), None);
+
     committed.advance_topic_start(Offset(15));
     pipeline.rebase(&committed, true);
     assert_eq!(
         names.map(|name| pipeline.awaits(name)),
         [false, false, true]
     );
+
     let state = pipeline.take_proposal(Offset(15)).unwrap();
     assert_eq!(
         state.topic_start()..state.uploaded_end(),
@@ -62,8 +65,10 @@ fn a_proposal_that_was_committed_and_cut_off_is_uploaded_again() {
     let name = push_object(&mut pipeline, 1);
     pipeline.mark_stored(name);
     assert!(pipeline.take_proposal(Offset(0)).is_some());
+
     pipeline.rebase(&committed, false);
     assert_eq!(pipeline.end(), Offset(10));
+
     pipeline.rebase(&committed, true);
     assert_eq!(pipeline.end(), Offset(0));
 }
@@ -77,10 +82,12 @@ fn a_proposed_state_is_small_and_its_stored_objects_cover_all_offsets() {
     let mut index_requests = Vec::new();
     let mut bucket = BTreeSet::new();
     let mut level_max = 0;
+
     for step in 0..ELECTIONS * STEPS_PER_TERM {
         if step.is_multiple_of(STEPS_PER_TERM) {
             pipeline = UploadPipeline::new(&committed);
         }
+
         let distance = random.below(40).cast_signed();
         match random.below(100) {
             1 => committed.cut(committed.uploaded_end().plus(-distance)),
@@ -109,6 +116,7 @@ fn a_proposed_state_is_small_and_its_stored_objects_cover_all_offsets() {
                 if let Some(state) = pipeline.take_proposal(committed.topic_start()) {
                     assert_eq!(state.topic_start(), committed.topic_start());
                     assert_eq!(state.rows_to_merge(), None);
+
                     let mut covered_end = state.topic_start();
                     for row in state.rows() {
                         assert!(row.start <= covered_end && bucket.contains(&row.name));
@@ -120,7 +128,9 @@ fn a_proposed_state_is_small_and_its_stored_objects_cover_all_offsets() {
                 }
             }
         }
+
         pipeline.rebase(&committed, true);
     }
+
     assert!(level_max >= 2, "index objects were merged in turn");
 }
