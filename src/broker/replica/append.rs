@@ -133,8 +133,7 @@ impl PendingBatches {
     pub(super) fn drain(&mut self) -> Vec<Appender> {
         self.uncommitted = UncommittedBacklog::default();
 
-        let proposed = self.proposed.drain().map(|ack| ack.appender);
-        let mut appenders: Vec<Appender> = proposed.collect();
+        let mut appenders: Vec<Appender> = self.proposed.drain().map(|ack| ack.appender).collect();
         appenders.extend(self.awaiting_min_isr.drain(..).map(|(_, ack)| ack.appender));
         appenders.extend(self.held.drain(..).map(|held| held.appender));
         appenders.extend(self.awaiting_barrier.drain(..).map(|held| held.appender));
@@ -161,15 +160,15 @@ impl PendingBatches {
 
     /// Returns whether a transaction marker of `producer` waits to be proposed.
     pub(super) fn has_held_marker(&self, producer: ProducerId) -> bool {
-        let is_marker = |held: &&BatchAppend| held.is_marker();
-        let mut markers = self.held.iter().filter(is_marker);
-        markers.any(|marker| marker.header.producer_id == producer)
+        self.held
+            .iter()
+            .any(|held| held.is_marker() && held.header.producer_id == producer)
     }
 
     /// Returns the offset after the last mirrored batch that waits to be proposed.
     pub(super) fn held_mirrored_end(&self) -> Option<Offset> {
-        let last = self.held.iter().rfind(|held| held.is_mirrored());
-        last.map(|last| last.header.next_offset())
+        let last = self.held.iter().rfind(|held| held.is_mirrored())?;
+        Some(last.header.next_offset())
     }
 
     /// Removes and returns the batches that wait to be proposed, so that the caller can append
@@ -194,25 +193,18 @@ impl Replica {
         is_expired: &dyn Fn(RequestItemId) -> bool,
         cx: &mut ReplicaContext<'_>,
     ) {
-        let is_expired = |appender| matches!(appender, Appender::Produce(item) if is_expired(item));
+        let has_expired =
+            |appender| matches!(appender, Appender::Produce(item) if is_expired(item));
+        let PendingBatches { proposed, held, .. } = &mut self.batches;
 
-        for ack in self
-            .batches
-            .proposed
-            .take_if(|ack| is_expired(ack.appender))
-        {
+        for ack in proposed.take_if(|ack| has_expired(ack.appender)) {
             cx.fail_append(ack.appender, Error::TimedOut);
         }
-
-        for held in self
-            .batches
-            .held
-            .extract_if(.., |held| is_expired(held.appender))
-        {
-            cx.fail_append(held.appender, Error::TimedOut);
+        for append in held.extract_if(.., |append| has_expired(append.appender)) {
+            cx.fail_append(append.appender, Error::TimedOut);
         }
 
-        self.refuse_if_overdue(cx);
+        self.refuse_held_if_overdue(cx);
     }
 
     /// Proposes a batch, or holds or refuses it. A duplicate waits for the commit of the original
@@ -245,11 +237,11 @@ impl Replica {
             }
             Ok(AppendCapacity::AfterCommit) => {
                 self.batches.held.push(append);
-                self.await_commit();
+                self.retry_after_next_commit();
             }
             Err(error) => {
                 self.refuse_append(append.appender, error, cx);
-                self.refuse_if_overdue(cx);
+                self.refuse_held_if_overdue(cx);
             }
         }
     }
@@ -261,6 +253,8 @@ impl Replica {
         appender: Appender,
         cx: &mut ReplicaContext<'_>,
     ) {
+        // No other replica can repair this log. `ReadOnly` makes the coordinator give up its
+        // marker, instead of retrying it for ever.
         if self.assignment.is_sole_replica()
             && let Err(error) = cx.env.admit(self.log_key, 0)
             && error.kind == ErrorKind::Corrupt
@@ -298,10 +292,10 @@ impl Replica {
         if !self.assignment.is_sole_replica()
             && cx.consensus.quorum_lacks_space(self.assignment.group)
         {
-            Err(Error::NotEnoughReplicas)
-        } else {
-            Ok(capacity)
+            return Err(Error::NotEnoughReplicas);
         }
+
+        Ok(capacity)
     }
 
     /// Checks whether the hosted coordinator can append now. A transaction coordinator may use the
@@ -312,17 +306,18 @@ impl Replica {
         bytes: u64,
         cx: &ReplicaContext<'_>,
     ) -> Result<AppendCapacity> {
-        let has_transactions = || {
-            let topic = cx.image.topic(self.assignment.key.topic);
-            topic.is_some_and(|topic| topic.name == CoordinatorKind::Transactions.topic())
-        };
-
         match self.check_capacity(needs_min_isr, bytes, cx) {
-            Err(Error::DiskFull | Error::NotEnoughReplicas) if has_transactions() => {
+            Err(Error::DiskFull | Error::NotEnoughReplicas) if self.is_transaction_log(cx) => {
                 self.check_marker_capacity(needs_min_isr, bytes, cx)
             }
             capacity => capacity,
         }
+    }
+
+    /// Returns whether the partition belongs to the topic of the transaction coordinators.
+    fn is_transaction_log(&self, cx: &ReplicaContext<'_>) -> bool {
+        let topic = cx.image.topic(self.assignment.key.topic);
+        topic.is_some_and(|topic| topic.name == CoordinatorKind::Transactions.topic())
     }
 
     /// Checks whether this replica can append a transaction marker now. A marker may use the disk's
@@ -361,9 +356,9 @@ impl Replica {
             return Err(Error::NotEnoughReplicas);
         }
 
-        let may_have_old_nodes = || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES;
+        // Below this feature level, a follower may run version 0.1.
         if bytes > LEGACY_REPLICATED_BATCH_BYTES_MAX
-            && may_have_old_nodes()
+            && cx.image.feature_level() < LEVEL_OF_SAFETY_RULES
             && !self.assignment.is_sole_replica()
         {
             return Err(Error::TooLarge);
@@ -392,9 +387,9 @@ impl Replica {
     /// from the log.
     pub(crate) fn set_coordinator(&mut self, instance: Option<u64>) {
         self.coordinator_instance = instance;
-        let is_from_others =
-            |held: &BatchAppend| !matches!(held.appender, Appender::Coordinator(_));
-        self.batches.held.retain(is_from_others);
+        self.batches
+            .held
+            .retain(|held| !matches!(held.appender, Appender::Coordinator(_)));
     }
 
     /// Checks a batch against the producer state and the mirror role, and proposes it if it passes.
@@ -521,7 +516,7 @@ impl Replica {
     /// instead.
     fn await_barrier(&mut self, append: BatchAppend, cx: &mut ReplicaContext<'_>) {
         // The batch uses memory until the next commit, as a proposed batch does.
-        self.record_proposal(append.batch.len() as u64, cx);
+        self.add_to_backlog(append.batch.len() as u64, cx);
         self.batches.awaiting_barrier.push_back(append);
 
         let offset = self.partition.next_offset();
@@ -581,7 +576,9 @@ impl Replica {
             let position = waiting
                 .iter()
                 .position(|(ticket, _)| *ticket == job.wait_id);
-            if let Some((_, append)) = position.and_then(|position| waiting.remove(position)) {
+            if let Some(position) = position
+                && let Some((_, append)) = waiting.remove(position)
+            {
                 self.refuse_append(append.appender, Error::TimedOut, cx);
             }
             return;
@@ -621,7 +618,7 @@ impl Replica {
             needs_min_isr: append.needs_min_isr,
         };
         self.batches.proposed.insert(accepted.next, ack);
-        self.record_proposal(batch.len() as u64, cx);
+        self.add_to_backlog(batch.len() as u64, cx);
 
         if !append.header.attributes.is_control() {
             self.traffic.in_batches += 1;

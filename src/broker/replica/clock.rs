@@ -90,17 +90,17 @@ impl SteadyClock {
             return fresh;
         }
 
+        // The stored observation window continues, so frequent restarts don't prolong the wait.
         let steady_offset_ms = offset_from_monotonic(now, stored.steady_time);
+        let window_elapsed_ms = stored.window_elapsed_ms.clamp(0, OBSERVATION_WINDOW_MS);
+        let stored_ms_min = steady_offset_ms.saturating_add(stored.ahead_ms_min);
+        let stored_ms_max = steady_offset_ms.saturating_add(stored.ahead_ms_max);
+
         Self {
             steady_offset_ms,
-            window_start_ms: fresh.window_start_ms
-                - stored.window_elapsed_ms.clamp(0, OBSERVATION_WINDOW_MS),
-            wall_offset_ms_min: fresh
-                .wall_offset_ms_min
-                .min(steady_offset_ms.saturating_add(stored.ahead_ms_min)),
-            wall_offset_ms_max: fresh
-                .wall_offset_ms_max
-                .max(steady_offset_ms.saturating_add(stored.ahead_ms_max)),
+            window_start_ms: fresh.window_start_ms - window_elapsed_ms,
+            wall_offset_ms_min: fresh.wall_offset_ms_min.min(stored_ms_min),
+            wall_offset_ms_max: fresh.wall_offset_ms_max.max(stored_ms_max),
             ..fresh
         }
     }
@@ -153,21 +153,22 @@ impl SteadyClock {
         } else {
             cluster_time.upper_bound
         };
-        let upper_bound = Some(offset_from_monotonic(now, upper_bound));
+        let upper_offset_ms = Some(offset_from_monotonic(now, upper_bound));
 
         let Some(lower_bound) = cluster_time.lower_bound else {
-            self.cluster_upper_offset_ms = self.cluster_upper_offset_ms.max(upper_bound);
+            // Only a minority has responded.
+            self.cluster_upper_offset_ms = self.cluster_upper_offset_ms.max(upper_offset_ms);
             return;
         };
+
         self.cluster_lower_offset_ms = Some(offset_from_monotonic(now, lower_bound));
-        self.cluster_upper_offset_ms = upper_bound;
+        self.cluster_upper_offset_ms = upper_offset_ms;
         self.cluster_wall_offset_ms = cluster_time
             .wall_lower_bound
             .map(|time| offset_from_monotonic(now, time));
 
-        self.steady_offset_ms = self
-            .steady_offset_ms
-            .max(offset_from_monotonic(now, lower_bound.min(wall)));
+        let confirmed_offset_ms = offset_from_monotonic(now, lower_bound.min(wall));
+        self.steady_offset_ms = self.steady_offset_ms.max(confirmed_offset_ms);
     }
 
     /// Discards the times reported by former peers, once the node has no peers.
@@ -192,22 +193,18 @@ impl SteadyClock {
     /// Returns [`Self::local_time`], capped at the time that a majority of the nodes has reached.
     /// Returns 0 until a majority has responded.
     pub(crate) fn agreed_time(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
-        let lower_bound = self
-            .cluster_lower_offset_ms
-            .map_or(TimestampMs(0), |lower_bound| {
-                time_from_offset(now, lower_bound)
-            });
+        let lower_bound = match self.cluster_lower_offset_ms {
+            Some(offset_ms) => time_from_offset(now, offset_ms),
+            None => TimestampMs(0),
+        };
         lower_bound.min(self.local_time(now, wall))
     }
 
     /// Returns the time for new timestamps: the wall clock, unless it is clearly behind the steady
     /// time or the cluster's time.
     pub(crate) fn timestamp(&self, now: Monotonic, wall: TimestampMs) -> TimestampMs {
-        let later = time_from_offset(
-            now,
-            self.steady_offset_ms
-                .max(self.cluster_upper_offset_ms.unwrap_or(i64::MIN)),
-        );
+        let cluster_offset_ms = self.cluster_upper_offset_ms.unwrap_or(i64::MIN);
+        let later = time_from_offset(now, self.steady_offset_ms.max(cluster_offset_ms));
 
         if later.0.saturating_sub(wall.0) > TIMESTAMP_SLACK_MS {
             later
@@ -220,7 +217,11 @@ impl SteadyClock {
     /// the difference is too small for a jump.
     pub(crate) fn jump_ms(&self, now: Monotonic, wall: TimestampMs) -> Option<i64> {
         let ahead_ms = offset_from_monotonic(now, wall).saturating_sub(self.steady_offset_ms);
-        (ahead_ms.saturating_abs() > JUMP_MS_MIN).then_some(ahead_ms)
+        if ahead_ms.saturating_abs() > JUMP_MS_MIN {
+            Some(ahead_ms)
+        } else {
+            None
+        }
     }
 }
 

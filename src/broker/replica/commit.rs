@@ -63,8 +63,9 @@ impl Replica {
             cx.env.commit(self.log_key, last.index);
         }
         self.acknowledge_committed(cx);
-        self.record_commit(bytes, cx);
+        self.subtract_from_backlog(bytes, cx);
 
+        // A promotion also advances when its abort markers commit.
         if has_role_entry || self.partition.role().role == MirrorRole::Promoting {
             self.handle_role_commit(cx);
         }
@@ -78,23 +79,25 @@ impl Replica {
         before: Option<Offset>,
         cx: &mut ReplicaContext<'_>,
     ) {
-        match self.trim_target(before, cx) {
-            Ok(start) if start > self.partition.visible_start() => {
-                if self.pending_trims.len() >= PENDING_TRIMS_MAX {
-                    return cx.emit(ReplicaEvent::Trimmed(item, Err(Error::NotEnoughReplicas)));
-                }
-                self.pending_trims.push(PendingTrim { start, item });
-                if self.must_hide_records(start, cx) {
-                    let sections = ControlSections {
-                        hidden_below: Some(start),
-                        ..ControlSections::default()
-                    };
-                    self.propose_control(&sections, cx);
-                } else {
-                    self.propose_topic_start(start, cx);
-                }
-            }
-            outcome => cx.emit(ReplicaEvent::Trimmed(item, outcome)),
+        let start = match self.trim_target(before, cx) {
+            Ok(start) if start > self.partition.visible_start() => start,
+            // The request is refused, or its records are gone already.
+            outcome => return cx.emit(ReplicaEvent::Trimmed(item, outcome)),
+        };
+        if self.pending_trims.len() >= PENDING_TRIMS_MAX {
+            return cx.emit(ReplicaEvent::Trimmed(item, Err(Error::NotEnoughReplicas)));
+        }
+
+        self.pending_trims.push(PendingTrim { start, item });
+
+        if self.must_hide_records(start, cx) {
+            let sections = ControlSections {
+                hidden_below: Some(start),
+                ..ControlSections::default()
+            };
+            self.propose_control(&sections, cx);
+        } else {
+            self.propose_topic_start(start, cx);
         }
     }
 
@@ -225,9 +228,14 @@ impl Replica {
         entry: &LogEntry,
         cx: &mut ReplicaContext<'_>,
     ) -> std::result::Result<(), String> {
-        let malformed = |_| format!("the control entry at index {} is malformed", entry.index);
-        let sections = ControlSections::parse(&entry.data).map_err(malformed)?;
+        let Ok(sections) = ControlSections::parse(&entry.data) else {
+            return Err(format!(
+                "the control entry at index {} is malformed",
+                entry.index
+            ));
+        };
 
+        // The restored state already includes the entries up to its checkpoint.
         if entry.index > self.checkpoint_index {
             self.partition.commit_control(&sections);
         }
@@ -246,12 +254,10 @@ impl Replica {
     /// Acknowledges the proposed batches that the high watermark has passed.
     fn acknowledge_committed(&mut self, cx: &mut ReplicaContext<'_>) {
         let high_watermark = self.partition.high_watermark();
-        let reached: Vec<_> = self
-            .batches
-            .proposed
-            .take_committed(high_watermark)
-            .collect();
-        for ack in reached {
+        let proposed = &mut self.batches.proposed;
+        let committed: Vec<_> = proposed.take_committed(high_watermark).collect();
+
+        for ack in committed {
             self.acknowledge_batch(ack, cx);
         }
     }
@@ -263,9 +269,11 @@ impl Replica {
             return cx.complete_append(ack.appender, Ok(ack.produced));
         }
 
-        let is_first = self.batches.awaiting_min_isr.is_empty();
-        let pending = (self.applied_index, ack);
-        self.batches.awaiting_min_isr.push_back(pending);
+        let waiting = &mut self.batches.awaiting_min_isr;
+        let is_first = waiting.is_empty();
+        waiting.push_back((self.applied_index, ack));
+
+        // Otherwise an earlier batch has already requested the next check.
         if is_first {
             self.acknowledge_replicated(cx);
         }
@@ -277,15 +285,12 @@ impl Replica {
         let min_isr = self.assignment.settings.min_insync_replicas as usize;
         let replicated_index = cx.consensus.replicated_to(self.assignment.group, min_isr);
 
-        while let Some((_, ack)) = self
-            .batches
-            .awaiting_min_isr
-            .pop_front_if(|(index, _)| *index <= replicated_index)
-        {
+        let waiting = &mut self.batches.awaiting_min_isr;
+        while let Some((_, ack)) = waiting.pop_front_if(|(index, _)| *index <= replicated_index) {
             cx.complete_append(ack.appender, Ok(ack.produced));
         }
 
-        if self.batches.awaiting_min_isr.is_empty() {
+        if waiting.is_empty() {
             return;
         }
         if self.has_min_isr(MIN_ISR_WAIT_MAX, cx) {
@@ -322,21 +327,22 @@ impl Replica {
     pub(super) fn truncate_log_prefix(&mut self, cx: &mut ReplicaContext<'_>) {
         let group = self.assignment.group;
         let start_offset = self.partition.local_start();
-        let start_at = |index_max| cx.env.start_at(group, start_offset, index_max);
-        let Some(desired) = start_at(LogIndex(u64::MAX)) else {
+        let Some(desired) = cx.env.start_at(group, start_offset, LogIndex(u64::MAX)) else {
             return;
         };
 
         let bounds = cx.log_start_bounds(group, desired.index);
         let delay = &mut self.maintenance.log_start_delay;
-        if let Some(start) = start_at(delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX))
-        {
-            self.maintenance.is_log_start_pending = start.index < desired.index;
-            cx.env.set_start(group, start);
-            cx.effects
-                .consensus_inputs
-                .push(ConsensusInput::Compact { group, start });
-        }
+        let index_max = delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX);
+        let Some(start) = cx.env.start_at(group, start_offset, index_max) else {
+            return;
+        };
+
+        self.maintenance.is_log_start_pending = start.index < desired.index;
+        cx.env.set_start(group, start);
+        cx.effects
+            .consensus_inputs
+            .push(ConsensusInput::Compact { group, start });
     }
 
     /// Validates a DeleteRecords request, and returns the resulting log start offset. The result is

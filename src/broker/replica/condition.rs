@@ -89,7 +89,8 @@ impl ReplicaCondition {
     pub(crate) fn has_lost_state(self) -> bool {
         match self {
             Self::Recovering(loss) => loss.includes_votes(),
-            _ => self == Self::Corrupt,
+            Self::Corrupt => true,
+            Self::Serving | Self::ReadOnly | Self::Failed { .. } | Self::Removing => false,
         }
     }
 
@@ -126,10 +127,9 @@ impl ReplicaConditions {
 
     /// Returns the groups whose local replica may lack acknowledged entries.
     pub(crate) fn recovering(&self) -> impl Iterator<Item = GroupId> {
-        let recovering = self
-            .not_serving()
-            .filter(|(_, condition)| condition.is_recovering());
-        recovering.map(|(group, _)| group)
+        self.not_serving()
+            .filter(|(_, condition)| condition.is_recovering())
+            .map(|(group, _)| group)
     }
 }
 

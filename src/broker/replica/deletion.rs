@@ -38,7 +38,7 @@ pub(crate) struct DeletionPermit {
 
 /// The most that a replica may delete once it has a permit. The plan rests on the local clock, and
 /// on metadata that may be stale.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct DeletionPlan {
     /// The log start offset that retention calls for, and the ages from which it was computed.
     retention: Option<(Offset, RetentionTimes)>,
@@ -61,13 +61,19 @@ impl Replica {
     ) {
         if self.may_propose() {
             let now = permit.time;
-            let retention = plan.retention.and_then(|(bound, ages)| {
-                let wanted = self.retention_start(&RetentionTimes { now, ..ages }, cx)?;
-                Some(self.limit_retention(wanted, now, cx).min(bound))
-            });
+            let mut retention_start = None;
+            if let Some((planned_start, ages)) = plan.retention
+                && let Some(wanted) = self.retention_start(&RetentionTimes { now, ..ages }, cx)
+            {
+                retention_start = Some(
+                    self.limit_to_mirror_hold(wanted, now, cx)
+                        .min(planned_start),
+                );
+            }
+
             // `None` is the smallest value, so nothing is purged unless both decisions agree.
-            let purge = plan.purge_end.min(self.purge_start(now, cx));
-            if let Some(start) = retention.max(purge)
+            let purge_end = plan.purge_end.min(self.purge_start(now, cx));
+            if let Some(start) = retention_start.max(purge_end)
                 && start > self.partition.topic_start()
             {
                 self.record_forced_release(start, cx);
@@ -80,8 +86,10 @@ impl Replica {
             }
         }
 
-        if let Some(bound) = plan.compaction_end.filter(|_| self.may_compact()) {
-            self.request_compaction(bound, permit, cx);
+        if let Some(planned_end) = plan.compaction_end
+            && self.may_compact()
+        {
+            self.request_compaction(planned_end, permit, cx);
         }
     }
 
@@ -92,44 +100,34 @@ impl Replica {
         time: RetentionCheckTime,
         cx: &mut ReplicaContext<'_>,
     ) -> Option<DeletionPlan> {
-        let mut retention = None;
-        let mut purge = None;
-        let mut tier = None;
+        let mut plan = DeletionPlan::default();
 
         if self.accepts_appends() {
             let end = self.partition.high_watermark();
-            let ages = self
-                .maintenance
-                .write_times
-                .observe(end, time, cx.env.wall());
+            let write_times = &mut self.maintenance.write_times;
+            let ages = write_times.observe(end, time, cx.env.wall());
 
             let wanted = self.retention_start(&ages, cx);
-            self.update_hold(wanted, time.wall, cx);
-            retention = wanted
-                .map(|wanted| (self.limit_retention(wanted, time.wall, cx), ages))
-                .filter(|(start, _)| *start > self.partition.topic_start())
-                .filter(|(start, _)| self.is_topic_start_due(*start, cx));
-            purge = self.purge_start(time.wall, cx);
-            tier = self.plan_tier_deletion(ages, cx);
+            self.update_mirror_hold(wanted, time.wall, cx);
+            if let Some(wanted) = wanted {
+                let start = self.limit_to_mirror_hold(wanted, time.wall, cx);
+                if start > self.partition.topic_start() && self.is_topic_start_due(start, cx) {
+                    plan.retention = Some((start, ages));
+                }
+            }
+
+            plan.purge_end = self.purge_start(time.wall, cx);
+            plan.tier = self.plan_tier_deletion(ages, cx);
         }
 
         let backoff = cx.image.broker_settings().compaction_backoff;
-        let is_compaction_due = self.may_compact()
-            && time.now.since(self.maintenance.compaction_requested_at) >= backoff;
-        let compaction = is_compaction_due.then(|| self.partition.last_stable());
-        let is_due = retention.is_some() || purge.is_some() || tier.is_some() || is_compaction_due;
-        is_due.then_some(DeletionPlan {
-            retention,
-            purge_end: purge,
-            compaction_end: compaction,
-            tier,
-        })
-    }
+        let since_compaction = time.now.since(self.maintenance.compaction_requested_at);
+        if self.may_compact() && since_compaction >= backoff {
+            plan.compaction_end = Some(self.partition.last_stable());
+        }
 
-    /// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits
-    /// until no proposal is in flight.
-    pub(super) fn may_propose(&self) -> bool {
-        self.accepts_appends() && !self.is_transferring
+        let is_empty = plan == DeletionPlan::default();
+        if is_empty { None } else { Some(plan) }
     }
 
     /// Returns whether the topic is compacted, and the replica is a ready leader or a healthy
@@ -151,11 +149,14 @@ impl Replica {
         ages: &RetentionTimes,
         cx: &ReplicaContext<'_>,
     ) -> Option<Offset> {
-        let segments_start = cx.env.retention_start(self.assignment.group, ages);
-        let segments_start = segments_start.map(|start| start.offset);
+        let log_start = cx.env.retention_start(self.assignment.group, ages);
+        let segments_start = log_start.map(|start| start.offset);
         let start = self.retention_start_with_rows(segments_start, ages, cx)?;
-        let partition = &self.partition;
-        (start > partition.topic_start() && start <= partition.high_watermark()).then_some(start)
+
+        if start <= self.partition.topic_start() || start > self.partition.high_watermark() {
+            return None;
+        }
+        Some(start)
     }
 
     /// Requests the compaction of the records below `planned_end`. If the pass needs it, this first
@@ -182,14 +183,13 @@ impl Replica {
         if !cx.consensus.is_rebuilding_follower(group) {
             cx.env.shorten_segment_pin(group);
         }
-        let start = cx.env.compact(group, permit.time, end);
+        let wanted_start = cx.env.compact(group, permit.time, end);
+
+        // The limit is needed only for a new start, but its delay must advance in each round.
         let index_max = self.compaction_start_limit(cx);
-        let start = start.and_then(|start| {
-            self.maintenance
-                .compaction_delay
-                .choose_start(start, index_max)
-        });
-        let Some(start) = start else {
+        let delay = &mut self.maintenance.compaction_delay;
+        let Some(start) = wanted_start.and_then(|wanted| delay.choose_start(wanted, index_max))
+        else {
             self.maintenance.compaction_requested_at = cx.env.now();
             return;
         };
@@ -235,7 +235,7 @@ impl Replica {
 
         // The followers' segments end at other offsets, so the entry carries the whole permitted
         // range.
-        if self.required_bound(permitted, cx) > committed_bound && self.may_propose() {
+        if self.required_compaction_bound(permitted, cx) > committed_bound && self.may_propose() {
             self.propose_log_start(Offset(-permitted.0), cx);
         }
         permitted
@@ -245,7 +245,7 @@ impl Replica {
     /// segments below `permitted`. So followers don't wait for a slow leader's pass.
     ///
     /// Where the leader must compact first, it is the end of the leader's compacted segments.
-    fn required_bound(&self, permitted: Offset, cx: &ReplicaContext<'_>) -> Offset {
+    fn required_compaction_bound(&self, permitted: Offset, cx: &ReplicaContext<'_>) -> Offset {
         let group = self.assignment.group;
         let compacted_end = cx.env.compacted_end(group).min(permitted);
         if self.must_leader_compact_first(permitted, cx) {

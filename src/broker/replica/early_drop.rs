@@ -66,7 +66,7 @@ impl Replica {
     /// Records on a leader that the disk of `node` needs the space of the records below `end`.
     pub(crate) fn request_early_drop(&mut self, node: NodeId, end: Offset, now: Monotonic) {
         let is_covered = self
-            .pending_drop(now)
+            .pending_early_drop(now)
             .is_some_and(|other| other.node != node && other.end > end);
         if is_covered || self.partition.leading_epoch().is_none() {
             return;
@@ -81,18 +81,22 @@ impl Replica {
 
     /// Returns the node whose low disk waits for this leader, if any.
     pub(crate) fn early_drop_requester(&self, now: Monotonic) -> Option<NodeId> {
-        Some(self.pending_drop(now)?.node)
+        Some(self.pending_early_drop(now)?.node)
     }
 
     /// Returns the node for whose disk this replica has dropped records in the last hour, if any.
     pub(crate) fn recent_early_drop(&self, now: Monotonic) -> Option<NodeId> {
         let granted = self.maintenance.early_drops.as_ref()?.granted?;
-        (now.since(granted.received_at) < REPORT_AGE_MAX).then_some(granted.node)
+        if now.since(granted.received_at) >= REPORT_AGE_MAX {
+            return None;
+        }
+
+        Some(granted.node)
     }
 
     /// Returns the end of the records that may go early, once their objects are verified.
     pub(super) fn early_drop_end(&self, env: &dyn ReplicaEnv) -> Option<Offset> {
-        let request = self.pending_drop(env.now())?;
+        let request = self.pending_early_drop(env.now())?;
         if env.prefix_use() != PrefixUse::Exclusive || self.early_drop_obstacle(env).is_some() {
             return None;
         }
@@ -107,7 +111,7 @@ impl Replica {
         }
     }
 
-    fn pending_drop(&self, now: Monotonic) -> Option<DropRequest> {
+    fn pending_early_drop(&self, now: Monotonic) -> Option<DropRequest> {
         let pending = self.maintenance.early_drops.as_ref()?.pending;
         pending.filter(|request| now.since(request.received_at) < REQUEST_AGE_MAX)
     }

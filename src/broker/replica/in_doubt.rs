@@ -51,8 +51,11 @@ impl Replica {
 
     /// Returns the producers whose transactions are in doubt, if this replica is a ready leader.
     pub(crate) fn transactions_in_doubt(&self) -> impl Iterator<Item = ProducerInfo> + '_ {
-        let open = self.partition.producers().with_open_transaction();
-        open.take_while(|info| self.may_have_doubts() && self.began_below_floor(info))
+        // The oldest transactions come first, so those in doubt are a prefix.
+        self.partition
+            .producers()
+            .with_open_transaction()
+            .take_while(|info| self.may_have_doubts() && self.began_below_floor(info))
     }
 
     /// Returns whether this replica leads a recovered partition with local producers. A mirror gets
@@ -81,7 +84,8 @@ impl Replica {
 
         let epoch = self.leadership.epoch;
         let doubts = self.maintenance.doubts.get_or_insert_default();
-        if doubts.job_epoch.replace(epoch) != Some(epoch) {
+        if doubts.job_epoch != Some(epoch) {
+            doubts.job_epoch = Some(epoch);
             cx.effects
                 .jobs
                 .push(Job::ResolveDoubts(self.assignment.group, epoch));
@@ -90,8 +94,10 @@ impl Replica {
 
     /// Records that the job of `epoch` has ended, so that maintenance may start another.
     pub(crate) fn finish_resolving_doubts(&mut self, epoch: LeaderEpoch) {
-        if let Some(doubts) = &mut self.maintenance.doubts {
-            doubts.job_epoch.take_if(|running| *running == epoch);
+        if let Some(doubts) = &mut self.maintenance.doubts
+            && doubts.job_epoch == Some(epoch)
+        {
+            doubts.job_epoch = None;
         }
     }
 
@@ -104,8 +110,10 @@ impl Replica {
         cx: &mut ReplicaContext<'_>,
     ) {
         let id = producer.producer;
-        let topic = cx.image.topic(self.assignment.key.topic);
-        let (Some(topic), Some(first_offset)) = (topic, producer.transaction_start) else {
+        let Some(topic) = cx.image.topic(self.assignment.key.topic) else {
+            return;
+        };
+        let Some(first_offset) = producer.transaction_start else {
             return;
         };
 
@@ -176,6 +184,10 @@ impl Replica {
         now: Monotonic,
     ) -> Option<&BTreeMap<Offset, ProducerId>> {
         let doubts = self.maintenance.doubts.as_ref()?;
-        (now < doubts.warning_end).then_some(&doubts.torn)
+        if now < doubts.warning_end {
+            Some(&doubts.torn)
+        } else {
+            None
+        }
     }
 }

@@ -34,7 +34,9 @@ impl Replica {
             self.partition.become_follower();
             self.maintenance.clear_leader_state();
             // Another leader either detects the lost tail itself, or has lost nothing.
-            self.maintenance.has_unrecorded_tail_loss &= leadership.leader.is_none();
+            if leadership.leader.is_some() {
+                self.maintenance.has_unrecorded_tail_loss = false;
+            }
         }
 
         // A leader that lost its quorum steps down within its term. Another leader may then reuse

@@ -36,16 +36,24 @@ impl LogStartDelay {
             desired,
             replicated,
         } = bounds;
-        let pending = self.pending.take().filter(|(start, _)| *start > replicated);
-        let (start, since) = pending.unwrap_or((desired, now));
+        let pending = self.pending.take();
         if desired <= replicated {
             return desired;
         }
+
+        // A delay ends once all replicas have reached its start. The next one begins then.
+        let (start, since) = match pending {
+            Some((start, since)) if start > replicated => (start, since),
+            _ => (desired, now),
+        };
         if now.since(since) < wait_max {
             self.pending = Some((start, since));
             return replicated;
         }
-        self.pending = (start < desired).then_some((desired, now));
+
+        if start < desired {
+            self.pending = Some((desired, now));
+        }
         start.min(desired)
     }
 }
@@ -76,8 +84,11 @@ impl CompactionDelay {
             replicated,
         } = bounds;
 
-        let unreplicated = self.unreplicated.filter(|(start, _)| *start > replicated);
-        self.unreplicated = unreplicated.or((desired > replicated).then_some((desired, now)));
+        self.unreplicated = match self.unreplicated {
+            Some((index, since)) if index > replicated => Some((index, since)),
+            _ if desired > replicated => Some((desired, now)),
+            _ => None,
+        };
 
         match self.unreplicated {
             Some((_, since)) if now.since(since) < wait_max => replicated,
@@ -91,20 +102,19 @@ impl CompactionDelay {
     /// Under steady load, the newest request may always lie above `limit`. So an earlier request is
     /// kept until the other replicas have reached it.
     pub(crate) fn choose_start(&mut self, wanted: LogStart, limit: LogIndex) -> Option<LogStart> {
-        let earlier = self
-            .pending_start
-            .take()
-            .filter(|pending| pending.index < wanted.index);
-        let start = match earlier {
-            Some(earlier) if wanted.index > limit => LogStart {
+        let start = match self.pending_start.take() {
+            Some(earlier) if earlier.index < wanted.index && wanted.index > limit => LogStart {
                 offset: wanted.offset,
                 ..earlier
             },
             _ => wanted,
         };
 
-        self.pending_start = (start.index > limit).then_some(start);
-        (start.index <= limit).then_some(start)
+        if start.index > limit {
+            self.pending_start = Some(start);
+            return None;
+        }
+        Some(start)
     }
 }
 

@@ -82,12 +82,11 @@ impl MaintenanceState {
 
     /// Returns the range that spans all known corrupt offsets at or above `log_start`.
     pub(crate) fn corrupt_above(&self, log_start: Offset) -> Option<Range<Offset>> {
-        let ranges = self
-            .corrupt_ranges
+        self.corrupt_ranges
             .iter()
-            .filter(|(_, end)| **end > log_start);
-        let ranges = ranges.map(|(start, end)| log_start.max(*start)..*end);
-        ranges.reduce(|span, next| span.start..span.end.max(next.end))
+            .filter(|(_, end)| **end > log_start)
+            .map(|(start, end)| log_start.max(*start)..*end)
+            .reduce(|span, next| span.start..span.end.max(next.end))
     }
 
     /// Returns how many of these offsets are known to be corrupt.
@@ -110,10 +109,13 @@ impl MaintenanceState {
         // If the range is already below the log start offset, the log can now discard it.
         self.is_log_start_pending = true;
 
+        if self.corrupt_ranges.len() >= CORRUPT_RANGES_MAX {
+            return;
+        }
+
         // Each retry of a client finds the range again, so log it only once.
-        if self.corrupt_ranges.len() < CORRUPT_RANGES_MAX
-            && self.corrupt_ranges.insert(range.start, range.end).is_none()
-        {
+        let is_new = self.corrupt_ranges.insert(range.start, range.end).is_none();
+        if is_new {
             let Range { start, end } = range;
             tracing::error!(
                 partition,
@@ -171,9 +173,11 @@ impl Replica {
     /// The batches stay proposed, and may commit once there is space. A producer's retry is refused
     /// until then, and afterwards gets the batch's offset.
     pub(crate) fn fail_stalled_appends(&mut self, cx: &mut ReplicaContext<'_>) {
-        let is_client = |appender| matches!(appender, Appender::Produce(_) | Appender::Marker(_));
-        let proposed = &mut self.batches.proposed;
-        for ack in proposed.take_if(|ack| is_client(ack.appender)) {
+        let of_clients = self
+            .batches
+            .proposed
+            .take_if(|ack| matches!(ack.appender, Appender::Produce(_) | Appender::Marker(_)));
+        for ack in of_clients {
             cx.fail_append(ack.appender, Error::Stalled);
         }
     }
@@ -202,29 +206,35 @@ impl Replica {
         producers.trim(cx.env.flushed_start(group));
 
         let aborted = producers.aborted_mut();
-        let dropped = aborted.take_obsolete_through();
-        let new_file = aborted.prepare_spill(cx.env.settled_end(group));
-        if new_file.is_some() || dropped.is_some() {
-            self.maintenance.is_spilling = true;
-            cx.effects.jobs.push(Job::SpillAborted(SpillAbortedJob {
-                group,
-                to_write: new_file,
-                remove_through: dropped,
-            }));
+        let remove_through = aborted.take_obsolete_through();
+        let to_write = aborted.prepare_spill(cx.env.settled_end(group));
+        if to_write.is_none() && remove_through.is_none() {
+            return;
         }
+
+        self.maintenance.is_spilling = true;
+        cx.effects.jobs.push(Job::SpillAborted(SpillAbortedJob {
+            group,
+            to_write,
+            remove_through,
+        }));
     }
 
     /// Appends the abort markers that a crash has lost, for the transactions that are still open.
     pub(super) fn rewrite_lost_aborts(&mut self, cx: &mut ReplicaContext<'_>) {
-        let partition = &self.partition;
-        let producer_of = |lost: &AbortedTransaction| partition.producers().get(lost.producer);
-        let is_open = |lost: &AbortedTransaction| {
-            producer_of(lost)
-                .is_some_and(|producer| producer.transaction_start == Some(lost.first_offset))
-        };
+        let producers = self.partition.producers();
         let lost_aborts = &mut self.maintenance.lost_aborts;
-        lost_aborts.retain(is_open);
-        let open = lost_aborts.iter().filter_map(producer_of).collect();
+
+        // A transaction stays in the list until its new marker has committed.
+        lost_aborts.retain(|lost| {
+            let producer = producers.get(lost.producer);
+            producer.is_some_and(|info| info.transaction_start == Some(lost.first_offset))
+        });
+
+        let open = lost_aborts
+            .iter()
+            .filter_map(|lost| producers.get(lost.producer))
+            .collect();
         self.abort_transactions(open, cx);
     }
 

@@ -82,17 +82,20 @@ impl MaintenanceSchedule {
         now: Monotonic,
         waiting_replicas: usize,
     ) -> bool {
+        if !self.is_startup_grace_over(now) || self.is_quorum_read_running {
+            return false;
+        }
+
         let is_renewal_due = self
             .quorum_read_started_at
             .is_none_or(|started_at| now.since(started_at) >= PERMIT_RENEWAL_INTERVAL);
-        let should_start = self.is_startup_grace_over(now)
-            && !self.is_quorum_read_running
-            && (waiting_replicas > 0 || is_renewal_due);
-        if should_start {
-            self.is_quorum_read_running = true;
-            self.quorum_read_started_at = Some(now);
+        if waiting_replicas == 0 && !is_renewal_due {
+            return false;
         }
-        should_start
+
+        self.is_quorum_read_running = true;
+        self.quorum_read_started_at = Some(now);
+        true
     }
 
     /// Records the result of the running quorum read. `permit` is `None` if the read failed.
@@ -113,7 +116,8 @@ impl MaintenanceSchedule {
         settings: &BrokerSettings,
         next_producer: Option<ProducerId>,
     ) -> MaintenanceRound {
-        let expiration_ms = i64::try_from(settings.producer_id_expiration.as_millis());
+        let expiration = settings.producer_id_expiration;
+        let expiration_ms = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
 
         MaintenanceRound {
             time: RetentionCheckTime {
@@ -121,11 +125,7 @@ impl MaintenanceSchedule {
                 wall,
                 interval: settings.retention_interval,
             },
-            producer_expiry: TimestampMs(
-                self.permit_time
-                    .0
-                    .saturating_sub(expiration_ms.unwrap_or(i64::MAX)),
-            ),
+            producer_expiry: TimestampMs(self.permit_time.0.saturating_sub(expiration_ms)),
             next_producer,
         }
     }

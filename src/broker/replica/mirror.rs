@@ -79,9 +79,10 @@ impl Replica {
         self.check_is_leader(cx.node)?;
         self.check_health()?;
         if !self.partition.is_ready() {
-            let leader = None;
-            let epoch = self.leadership.epoch;
-            return Err(Error::NotLeader { leader, epoch });
+            return Err(Error::NotLeader {
+                leader: None,
+                epoch: self.leadership.epoch,
+            });
         }
 
         let target = self
@@ -91,8 +92,7 @@ impl Replica {
         let is_write = !part.batches.is_empty() || part.log_start.is_some();
         let role_state = self.partition.role();
         let matches_log = role_state.generation == part.generation;
-        let is_mirror =
-            (role_state.role, role_state.generation) == (MirrorRole::Mirror, part.generation);
+        let is_mirror = matches_log && role_state.role == MirrorRole::Mirror;
 
         if is_write && !(matches_metadata && is_mirror) {
             return Err(Error::Mirror(MirrorRefusal::RoleMismatch));
@@ -114,27 +114,29 @@ impl Replica {
         if holder.id != 0 && matches_metadata && matches_log {
             self.apply_mirror_report(part.report.as_ref(), part.progress, cx);
         }
-        if let Some(mut report) = part.report.take().filter(|_| matches_metadata) {
+        if let Some(mut report) = part.report.take()
+            && matches_metadata
+        {
             // A new process has yet to read the stored count.
-            report.skipped_offsets = report
-                .skipped_offsets
-                .max(self.latest_facts().skipped_offsets);
+            let stored_count = self.latest_mirror_facts().skipped_offsets;
+            report.skipped_offsets = report.skipped_offsets.max(stored_count);
             self.mirror_session.get_or_insert_default().report = Some((report, now));
         }
 
         // Each batch is checked again when it is appended. But if the first one is at the wrong
         // offset, a later one must not fit by chance.
-        let end = self.batches.held_mirrored_end();
-        let end = end.unwrap_or(self.partition.next_offset());
-        match part.batches.first() {
-            Some((first, _)) if first.base_offset != end => {
-                Err(Error::Mirror(MirrorRefusal::OffsetMismatch { end }))
-            }
-            _ => Ok(MirrorLogRange {
-                log_start: self.partition.topic_start(),
-                end: self.partition.high_watermark(),
-            }),
+        let held_end = self.batches.held_mirrored_end();
+        let end = held_end.unwrap_or(self.partition.next_offset());
+        if let Some((first, _)) = part.batches.first()
+            && first.base_offset != end
+        {
+            return Err(Error::Mirror(MirrorRefusal::OffsetMismatch { end }));
         }
+
+        Ok(MirrorLogRange {
+            log_start: self.partition.topic_start(),
+            end: self.partition.high_watermark(),
+        })
     }
 
     /// Returns the partition's mirror role, offsets and last report. The result is current only on
@@ -159,7 +161,7 @@ impl Replica {
             detail: detail.map(|(detail, received_at)| (detail, now.since(received_at))),
             last_caught_up: self.last_caught_up(wall),
             promotion_age: self
-                .latest_facts()
+                .latest_mirror_facts()
                 .promoted_at
                 .and_then(|time| checked_age(time, wall)),
             hold: session.and_then(|session| session.hold),

@@ -66,9 +66,11 @@ impl MirrorFactsTracker {
     /// Returns the first offset that reverse mirroring has not copied, if it was reported to this
     /// leader.
     pub(super) fn reported_reverse_end(&self) -> Option<Offset> {
-        self.latest
-            .reverse_end
-            .filter(|_| self.is_reverse_end_reported)
+        if self.is_reverse_end_reported {
+            self.latest.reverse_end
+        } else {
+            None
+        }
     }
 
     /// Records that the proposed facts have committed.
@@ -87,11 +89,10 @@ impl MirrorFactsTracker {
         let source_start = progress.source_start.or(self.latest.source_start);
         self.latest.source_start = Some(source_start.unwrap_or_default());
 
-        self.caught_up_store_interval = progress
-            .delete_retention
-            .map_or(CAUGHT_UP_STORE_INTERVAL_DEFAULT, |retention| {
-                retention / CAUGHT_UP_STORES_PER_RETENTION
-            });
+        self.caught_up_store_interval = match progress.delete_retention {
+            Some(retention) => retention / CAUGHT_UP_STORES_PER_RETENTION,
+            None => CAUGHT_UP_STORE_INTERVAL_DEFAULT,
+        };
     }
 
     /// Records that reverse mirroring has copied all records below `end`.
@@ -148,11 +149,11 @@ impl Replica {
 
     /// Returns the tracker of mirror facts, if the replica is a ready leader and has created one.
     pub(super) fn facts_tracker(&self) -> Option<&MirrorFactsTracker> {
-        self.mirror_session
-            .as_ref()?
-            .facts
-            .as_ref()
-            .filter(|_| self.partition.is_ready())
+        if !self.partition.is_ready() {
+            return None;
+        }
+
+        self.mirror_session.as_ref()?.facts.as_ref()
     }
 
     /// Returns a ready leader's tracker of mirror facts, and creates it from the stored facts if
@@ -172,14 +173,16 @@ impl Replica {
     }
 
     /// Returns the mirror facts in the leader's memory, or else those stored in the log.
-    pub(super) fn latest_facts(&self) -> &MirrorFacts {
-        self.facts_tracker()
-            .map_or(self.partition.mirror_facts(), |tracker| &tracker.latest)
+    pub(super) fn latest_mirror_facts(&self) -> &MirrorFacts {
+        match self.facts_tracker() {
+            Some(tracker) => &tracker.latest,
+            None => self.partition.mirror_facts(),
+        }
     }
 
     /// Returns how long ago this mirror last had all records of its source.
     pub(super) fn last_caught_up(&self, now: TimestampMs) -> LastCaughtUp {
-        match self.latest_facts().caught_up {
+        match self.latest_mirror_facts().caught_up {
             CaughtUpTime::Unknown => LastCaughtUp::Unknown,
             CaughtUpTime::Never => LastCaughtUp::Never,
             CaughtUpTime::At(time) => {
@@ -225,8 +228,9 @@ impl Replica {
                 let skipped = &mut tracker.latest.skipped_offsets;
                 *skipped = report.skipped_offsets.max(*skipped);
             }
-        } else if let Some(report) = report && let Some(end) = report.source_end
-            && self.mirror_target( cx.image).is_some_and(|target| target.reverse)
+        } else if let Some(report) = report
+            && let Some(end) = report.source_end
+            && self.is_mirrored_in_reverse(cx.image)
             // If mirroring has stopped, the other log may have different records below its end.
             && report.state < MirroringState::Stopped
             && end <= self.partition.high_watermark()
@@ -253,15 +257,17 @@ impl Replica {
         let end = self.partition.next_offset();
         let tracker = self.facts_tracker_mut(now);
         tracker.latest.end = end;
-        if tracker.is_store_due(&stored, now) {
-            tracker.proposed_at = now;
-            tracker.awaits_commit = true;
-            let sections = ControlSections {
-                facts: Some(tracker.latest),
-                ..ControlSections::default()
-            };
-            self.propose_control(&sections, cx);
+        if !tracker.is_store_due(&stored, now) {
+            return;
         }
+
+        tracker.proposed_at = now;
+        tracker.awaits_commit = true;
+        let sections = ControlSections {
+            facts: Some(tracker.latest),
+            ..ControlSections::default()
+        };
+        self.propose_control(&sections, cx);
     }
 }
 
@@ -273,7 +279,12 @@ pub(super) fn age(then: TimestampMs, now: TimestampMs) -> Duration {
 /// Returns the age of a stored time. `None` if the time lies in the future, because then it came
 /// from a clock that was ahead.
 pub(super) fn checked_age(then: TimestampMs, now: TimestampMs) -> Option<Duration> {
-    (age(now, then) <= CLOCK_SKEW_MAX).then(|| age(then, now))
+    let is_in_future = age(now, then) > CLOCK_SKEW_MAX;
+    if is_in_future {
+        None
+    } else {
+        Some(age(then, now))
+    }
 }
 
 /// Returns `now` minus `age`, but no time before the Unix epoch.
@@ -297,12 +308,17 @@ fn reported_caught_up_age(
         Some(progress) => progress.caught_up_to?,
         // Version 0.3.0 reports only its lag.
         None => {
-            let report = report.filter(|report| {
-                report.state == MirroringState::Running && report.lag_records == 0
-            })?;
+            let report = report?;
+            if report.state != MirroringState::Running || report.lag_records != 0 {
+                return None;
+            }
             (report.source_end?, report.lag)
         }
     };
 
-    (end <= partition.high_watermark()).then_some(age)
+    if end <= partition.high_watermark() {
+        Some(age)
+    } else {
+        None
+    }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use corelog_base::{HoldState, MirrorHold, MirrorRole, Offset, TimestampMs};
 use corelog_partition::CaughtUpTime;
-use corelog_tier::{ObjectRow, TierState};
+use corelog_tier::ObjectRow;
 
 use super::cx::ReplicaContext;
 use super::mirror_facts::{age, checked_age, time_before};
@@ -30,20 +30,24 @@ const REPORT_CORRECTION_TIME: Duration = Duration::from_secs(5);
 impl Replica {
     /// Lowers the log start offset that retention calls for, so that the records held for mirroring
     /// stay.
-    pub(super) fn limit_retention(
+    pub(super) fn limit_to_mirror_hold(
         &self,
         wanted: Offset,
         now: TimestampMs,
         cx: &ReplicaContext<'_>,
     ) -> Offset {
-        let held_start = self
-            .hold_start(cx)
-            .filter(|_| !self.has_hold_ended(wanted, now, cx));
-        let inherited = self.inherited_start(wanted, now, cx);
-        held_start
-            .into_iter()
-            .chain(inherited)
-            .fold(wanted, Offset::min)
+        let mut start = wanted;
+
+        if let Some(held_start) = self.hold_start(cx)
+            && !self.has_hold_ended(wanted, now, cx)
+        {
+            start = start.min(held_start);
+        }
+        if let Some(held_start) = self.promotion_hold_start(wanted, now, cx) {
+            start = start.min(held_start);
+        }
+
+        start
     }
 
     /// Caps `wanted`, the end of the records to remove, at what reverse mirroring has copied. This
@@ -54,10 +58,10 @@ impl Replica {
         now: TimestampMs,
         cx: &ReplicaContext<'_>,
     ) -> Offset {
-        let held_start = self
-            .reverse_mirror_end(cx)
-            .filter(|_| !self.has_hold_ended(wanted, now, cx));
-        held_start.map_or(wanted, |start| start.min(wanted))
+        match self.reverse_mirror_end(cx) {
+            Some(held_start) if !self.has_hold_ended(wanted, now, cx) => held_start.min(wanted),
+            _ => wanted,
+        }
     }
 
     /// Returns whether DeleteRecords must only hide the records below `start` from clients, because
@@ -67,7 +71,7 @@ impl Replica {
         // yet.
         let end = self
             .reverse_mirror_end(cx)
-            .or(self.latest_facts().reverse_end);
+            .or(self.latest_mirror_facts().reverse_end);
         end.is_some_and(|end| end < start)
     }
 
@@ -96,7 +100,8 @@ impl Replica {
             return Some(hidden_below);
         }
 
-        Some(self.limit_to_reverse_end(hidden_below, now, cx)).filter(|limit| *limit > start)
+        let limit = self.limit_to_reverse_end(hidden_below, now, cx);
+        if limit > start { Some(limit) } else { None }
     }
 
     /// Records for health reports if a ready leader removes held records below `end` because disk
@@ -110,7 +115,7 @@ impl Replica {
 
     /// Updates a ready leader's mirror hold and facts, once per round of maintenance.
     /// `retention_start` is the log start offset that retention calls for.
-    pub(super) fn update_hold(
+    pub(super) fn update_mirror_hold(
         &mut self,
         retention_start: Option<Offset>,
         now: TimestampMs,
@@ -121,17 +126,15 @@ impl Replica {
         if generation == 0 || !self.can_store_facts(cx) {
             return;
         }
-        if self
-            .mirror_target(cx.image)
-            .is_none_or(|target| target.generation != generation)
-        {
+        let target = self.mirror_target(cx.image);
+        if target.is_none_or(|target| target.generation != generation) {
             return;
         }
 
         if self.reverse_mirror_end(cx).is_some() {
             self.record_forced_release(cx.env.compacted_end(self.assignment.group), cx);
         }
-        self.update_facts(cx);
+        self.update_hold_facts(cx);
 
         let hold = self.hold_start(cx).map(|from| MirrorHold {
             from,
@@ -142,13 +145,11 @@ impl Replica {
     }
 
     /// Records whether mirroring has stalled, and drops the facts that no longer apply.
-    fn update_facts(&mut self, cx: &ReplicaContext<'_>) {
+    fn update_hold_facts(&mut self, cx: &ReplicaContext<'_>) {
         let held_start = self.hold_start(cx);
         let reverse_end = self.reverse_mirror_end(cx);
         let is_waiting = held_start.is_some() && reverse_end < Some(self.partition.last_stable());
-        let is_reversed = self
-            .mirror_target(cx.image)
-            .is_some_and(|target| target.reverse);
+        let is_reversed = self.is_mirrored_in_reverse(cx.image);
 
         let now = cx.env.now();
         let tracker = self.facts_tracker_mut(now);
@@ -156,10 +157,8 @@ impl Replica {
         if !is_waiting {
             tracker.record_progress(now);
         } else if stall >= STORED_STALL_MIN.min(hold_time(cx) / 2) {
-            tracker
-                .latest
-                .stalled_since
-                .get_or_insert(time_before(cx.env.wall(), stall));
+            let since = time_before(cx.env.wall(), stall);
+            tracker.latest.stalled_since.get_or_insert(since);
         }
 
         let facts = &mut tracker.latest;
@@ -168,7 +167,9 @@ impl Replica {
             time.take_if(|time| checked_age(*time, cx.env.wall()).is_none());
         }
 
-        facts.reverse_end.take_if(|_| !is_reversed);
+        if !is_reversed {
+            facts.reverse_end = None;
+        }
         facts.released_below.take_if(|released_end| {
             held_start.is_none_or(|held_start| held_start >= *released_end)
         });
@@ -183,11 +184,11 @@ impl Replica {
         now: TimestampMs,
         cx: &ReplicaContext<'_>,
     ) -> HoldState {
-        let facts = self.latest_facts();
-        let stall = self.stall_time(now);
-        let is_needed = retention_start.max(Some(self.partition.visible_start()))
-            > Some(held_start.max(self.partition.topic_start()))
-            || facts.stalled_since.is_some();
+        let facts = self.latest_mirror_facts();
+        let stall = self.mirror_stall_time(now);
+        let wanted_start = retention_start.max(Some(self.partition.visible_start()));
+        let kept_start = held_start.max(self.partition.topic_start());
+        let is_needed = wanted_start > Some(kept_start) || facts.stalled_since.is_some();
 
         if facts.released_below.is_some() {
             HoldState::EndedByDisk
@@ -209,24 +210,37 @@ impl Replica {
         }
 
         let topic = cx.image.topic(self.assignment.key.topic)?;
-        let applies = !topic.has_shortened_retention() && !hold_time(cx).is_zero();
+        if topic.has_shortened_retention() || hold_time(cx).is_zero() {
+            return None;
+        }
+
         // A former primary keeps everything until the first report: the new primary may have raised
         // its retention since the switch.
-        let facts = self.latest_facts();
-        let until_reported = (facts.caught_up == CaughtUpTime::Never).then_some(Offset(0));
-        facts.source_start.or(until_reported).filter(|_| applies)
+        let facts = self.latest_mirror_facts();
+        if facts.source_start.is_none() && facts.caught_up == CaughtUpTime::Never {
+            return Some(Offset(0));
+        }
+
+        facts.source_start
     }
 
     /// Returns the first offset that reverse mirroring has not copied. `None` unless records are
     /// held for reverse mirroring.
     pub(super) fn reverse_mirror_end(&self, cx: &ReplicaContext<'_>) -> Option<Offset> {
         let role = self.partition.role();
-        let applies = self.mirror_target(cx.image)?.reverse
-            && role.role != MirrorRole::Mirror
-            && self.can_store_facts(cx)
-            && !hold_time(cx).is_zero();
-        let end = self.latest_facts().reverse_end.or(role.promotion_offset);
-        applies.then(|| end.unwrap_or_default())
+        if !self.is_mirrored_in_reverse(cx.image) || role.role == MirrorRole::Mirror {
+            return None;
+        }
+        if !self.can_store_facts(cx) || hold_time(cx).is_zero() {
+            return None;
+        }
+
+        // Before the first report, all records since the promotion count as not copied.
+        let end = self
+            .latest_mirror_facts()
+            .reverse_end
+            .or(role.promotion_offset);
+        Some(end.unwrap_or_default())
     }
 
     /// Returns the source's log start offset, while it still limits retention after a promotion.
@@ -234,44 +248,56 @@ impl Replica {
     /// Kafka deletes whole segments, and closes them later than corelog. A consumer group that has
     /// just moved may still need that surplus. So the mirrored records count as one segment: they
     /// stay until retention would delete all of them, or more than `segment.bytes`.
-    fn inherited_start(
+    fn promotion_hold_start(
         &self,
         wanted: Offset,
         now: TimestampMs,
         cx: &ReplicaContext<'_>,
     ) -> Option<Offset> {
-        let facts = self.latest_facts();
+        let facts = self.latest_mirror_facts();
         let start = facts.source_start?;
-        let applies = age(facts.promoted_at?, now) < hold_time(cx)
-            && self.partition.topic_start() <= start
-            && Some(wanted) < self.partition.role().promotion_offset
-            && self.stored_bytes_below(wanted, cx) <= self.assignment.settings.segment_bytes
-            && !self.must_free_disk(wanted, cx);
-        applies.then_some(start)
+        let is_promotion_recent = age(facts.promoted_at?, now) < hold_time(cx);
+        if !is_promotion_recent || self.partition.topic_start() > start {
+            return None;
+        }
+
+        let is_part_of_one_segment = wanted < self.partition.role().promotion_offset?
+            && self.stored_bytes_below(wanted, cx) <= self.assignment.settings.segment_bytes;
+        if !is_part_of_one_segment || self.must_free_disk(wanted, cx) {
+            return None;
+        }
+
+        Some(start)
     }
 
     /// Returns a lower bound on the size of the records below `end`, on disk or in the bucket.
     fn stored_bytes_below(&self, end: Offset, cx: &ReplicaContext<'_>) -> u64 {
-        let rows = self
-            .partition
-            .tier_state()
-            .into_iter()
-            .flat_map(TierState::rows);
-        let start = self.partition.topic_start();
-        let rows_below = rows.filter(|row| start <= row.start && row.end <= end);
         let local_bytes = cx.env.bytes_below(self.assignment.group, end);
-        local_bytes.max(rows_below.map(ObjectRow::retained_bytes).sum())
+        let Some(state) = self.partition.tier_state() else {
+            return local_bytes;
+        };
+
+        let start = self.partition.topic_start();
+        let uploaded_bytes = state
+            .rows()
+            .iter()
+            .filter(|row| start <= row.start && row.end <= end)
+            .map(ObjectRow::retained_bytes)
+            .sum();
+
+        // Records may be in both places, so the two sizes must not be added.
+        local_bytes.max(uploaded_bytes)
     }
 
     /// Returns whether the hold on the records below `end` has ended, because mirroring has stalled
     /// for too long or disk space is low.
     fn has_hold_ended(&self, end: Offset, now: TimestampMs, cx: &ReplicaContext<'_>) -> bool {
-        self.stall_time(now) >= hold_time(cx) || self.must_free_disk(end, cx)
+        self.mirror_stall_time(now) >= hold_time(cx) || self.must_free_disk(end, cx)
     }
 
     /// Returns how long mirroring has been stalled, or zero if no stall is recorded.
-    fn stall_time(&self, now: TimestampMs) -> Duration {
-        self.latest_facts()
+    fn mirror_stall_time(&self, now: TimestampMs) -> Duration {
+        self.latest_mirror_facts()
             .stalled_since
             .map_or(Duration::ZERO, |since| age(since, now))
     }

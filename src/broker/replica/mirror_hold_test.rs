@@ -7,6 +7,7 @@ use corelog_base::{
 use corelog_cluster::{LEVEL_FEATURE, MetadataRecord, TopicCreated};
 use corelog_partition::{AppendOrigin, Partition, ProducerStates};
 use corelog_record::{BatchHeader, filler_batch};
+use corelog_tier::TierState;
 
 use super::super::deletion::DeletionPermit;
 use super::super::mirror_facts::FACTS_STORE_INTERVAL;

@@ -18,7 +18,7 @@ impl Replica {
     ///
     /// Must run before a new leader, or one whose transfer has failed, accepts a batch.
     pub(crate) fn advance_mirror_role(&mut self, cx: &mut ReplicaContext<'_>) {
-        if !self.accepts_appends() || self.is_transferring {
+        if !self.may_propose() {
             return;
         }
         let Some(target) = self.mirror_target(cx.image) else {
@@ -26,12 +26,16 @@ impl Replica {
         };
 
         if let Some(next_role) = self.partition.propose_role(target) {
-            let facts = self.latest_facts().for_role(&next_role, cx.env.wall());
-            let sections = ControlSections {
+            let facts = self
+                .latest_mirror_facts()
+                .for_role(&next_role, cx.env.wall());
+            let mut sections = ControlSections {
                 role: Some(next_role),
-                facts: self.can_store_facts(cx).then_some(facts),
                 ..ControlSections::default()
             };
+            if self.can_store_facts(cx) {
+                sections.facts = Some(facts);
+            }
             self.propose_control(&sections, cx);
         } else if self.partition.role().role == MirrorRole::Promoting {
             let open_transactions = self.partition.producers().with_open_transaction().collect();
@@ -56,6 +60,12 @@ impl Replica {
     /// Returns the mirror target of the replica's topic, if the metadata has one.
     pub(super) fn mirror_target<'a>(&self, image: &'a MetadataImage) -> Option<&'a MirrorTarget> {
         image.topic(self.assignment.key.topic)?.mirror()
+    }
+
+    /// Returns whether the metadata calls for reverse mirroring of the replica's topic.
+    pub(super) fn is_mirrored_in_reverse(&self, image: &MetadataImage) -> bool {
+        self.mirror_target(image)
+            .is_some_and(|target| target.reverse)
     }
 
     /// Returns the error for a local write that the partition's mirror role forbids.

@@ -82,9 +82,8 @@ impl ReplicaReader<'_> {
         // holds just after a leader transfer. Both take milliseconds, and an error would make the
         // client back off for longer.
         if !partition.is_ready() && !is_follower_read {
-            let unready = Some(self.replica.leadership.epoch);
             return Ok(PartitionRead::Done(Ok(FetchedPartition {
-                unready_epoch: unready,
+                unready_epoch: Some(self.replica.leadership.epoch),
                 ..fetched
             })));
         }
@@ -101,12 +100,12 @@ impl ReplicaReader<'_> {
         }
 
         if item.offset < partition.local_start() {
+            // Only the leader reads from the bucket.
             if is_follower_read {
                 return Err(Error::OffsetNotAvailable);
             }
-            let location = RecordLocation::Downloading;
             return Ok(PartitionRead::Done(Ok(FetchedPartition {
-                location,
+                location: RecordLocation::Downloading,
                 ..fetched
             })));
         }
@@ -147,29 +146,26 @@ impl ReplicaReader<'_> {
         fetched: FetchedPartition,
     ) -> Result<PartitionRead> {
         let group = self.replica.assignment.group;
-        let read_end = range.end;
-        let read = self.env.read(group, range);
-        match read.map_err(|error| self.map_read_error(Some(item.offset), &error))? {
-            BatchRead::Disk(plan) => Ok(PartitionRead::NeedsDisk { fetched, plan }),
-            BatchRead::Ready(batches) => {
-                let fetched = fetched.with_batches(batches, read_end, range.min_one_batch);
-                let lookup =
-                    self.attach_aborted(item, isolation, fetched, &LoadedSpillFiles::new())?;
-                Ok(match lookup {
-                    FetchWithAborted::Complete(fetched) => PartitionRead::Done(Ok(fetched)),
-                    FetchWithAborted::NeedsSpillFiles(fetched, _) => PartitionRead::NeedsAborted {
-                        fetched,
-                        compacted_end: self.env.compacted_end(group),
-                        plan: ReadPlan {
-                            group,
-                            from: range.from,
-                            end: read_end,
-                            bytes_max: range.bytes_max,
-                            at_least_one: range.min_one_batch,
-                        },
-                    },
-                })
-            }
+        let batches = match self.env.read(group, range) {
+            Ok(BatchRead::Ready(batches)) => batches,
+            Ok(BatchRead::Disk(plan)) => return Ok(PartitionRead::NeedsDisk { fetched, plan }),
+            Err(error) => return Err(self.map_read_error(Some(item.offset), &error)),
+        };
+
+        let fetched = fetched.with_batches(batches, range.end, range.min_one_batch);
+        match self.attach_aborted(item, isolation, fetched, &LoadedSpillFiles::new())? {
+            FetchWithAborted::Complete(fetched) => Ok(PartitionRead::Done(Ok(fetched))),
+            FetchWithAborted::NeedsSpillFiles(fetched, _) => Ok(PartitionRead::NeedsAborted {
+                fetched,
+                compacted_end: self.env.compacted_end(group),
+                plan: ReadPlan {
+                    group,
+                    from: range.from,
+                    end: range.end,
+                    bytes_max: range.bytes_max,
+                    at_least_one: range.min_one_batch,
+                },
+            }),
         }
     }
 
@@ -229,8 +225,13 @@ impl ReplicaReader<'_> {
     /// Converts a log's read error into the client's error. That is `Storage`, unless the local
     /// start has passed `from` meanwhile.
     pub(crate) fn map_read_error(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
-        from.and_then(|from| self.overtaken_error(from))
-            .unwrap_or_else(|| Error::Storage(error.to_string()))
+        if let Some(from) = from
+            && let Some(overtaken) = self.overtaken_error(from)
+        {
+            return overtaken;
+        }
+
+        Error::Storage(error.to_string())
     }
 
     /// Adds to a `read_committed` fetch result the aborted transactions that overlap its batches.
@@ -248,10 +249,10 @@ impl ReplicaReader<'_> {
         mut fetched: FetchedPartition,
         loaded_files: &LoadedSpillFiles,
     ) -> Result<FetchWithAborted> {
-        let Some(end) = fetched
-            .next_offset()
-            .filter(|_| isolation == Isolation::Committed)
-        else {
+        if isolation != Isolation::Committed {
+            return Ok(FetchWithAborted::Complete(fetched));
+        }
+        let Some(end) = fetched.next_offset() else {
             return Ok(FetchWithAborted::Complete(fetched));
         };
 
@@ -315,28 +316,33 @@ impl ReplicaReader<'_> {
         };
         // Only a footer has the epoch of a tiered offset, and these queries need no bucket.
         let with_local_epoch = |offset: Offset| {
-            let epoch = partition
-                .epochs()
-                .epoch_at(offset)
-                .or(partition.leading_epoch());
-            resolved(offset, epoch.filter(|_| offset >= partition.local_start()))
+            if offset < partition.local_start() {
+                return resolved(offset, None);
+            }
+            let epoch = partition.epochs().epoch_at(offset);
+            resolved(offset, epoch.or(partition.leading_epoch()))
         };
 
-        let tier_state = partition
-            .tier_state()
-            .filter(|_| self.replica.assignment.settings.tiering.is_enabled);
+        let is_tiered = self.replica.assignment.settings.tiering.is_enabled;
+        let tier_state = if is_tiered {
+            partition.tier_state()
+        } else {
+            None
+        };
         let no_match = OffsetLookup::Done(Ok(OffsetLookupResult::NONE));
 
         Ok(match item.query {
             OffsetQuery::Latest => resolved(end, partition.leading_epoch()),
             OffsetQuery::Earliest => with_local_epoch(start),
             OffsetQuery::EarliestLocal => with_local_epoch(partition.local_start().max(start)),
-            OffsetQuery::LatestTiered => tier_state
-                .and_then(|state| state.rows().last())
-                .map_or(no_match, |row| with_local_epoch(row.end.plus(-1))),
-            OffsetQuery::EarliestPendingUpload => tier_state.map_or(no_match, |state| {
-                with_local_epoch(state.uploaded_end().max(start))
-            }),
+            OffsetQuery::LatestTiered => match tier_state.and_then(|state| state.rows().last()) {
+                Some(row) => with_local_epoch(row.end.plus(-1)),
+                None => no_match,
+            },
+            OffsetQuery::EarliestPendingUpload => match tier_state {
+                Some(state) => with_local_epoch(state.uploaded_end().max(start)),
+                None => no_match,
+            },
             OffsetQuery::AtTime(time) => OffsetLookup::AtTime {
                 group,
                 time,
@@ -367,10 +373,11 @@ impl ReplicaReader<'_> {
 
         let partition = &self.replica.partition;
         let current = partition.leading_epoch().unwrap_or(LeaderEpoch::UNKNOWN);
-        let end = partition.high_watermark();
-        let epoch_end = partition
-            .epochs()
-            .end_offset_for(item.requested_epoch, current, end);
+        let high_watermark = partition.high_watermark();
+        let epoch_end =
+            partition
+                .epochs()
+                .end_offset_for(item.requested_epoch, current, high_watermark);
 
         // The epoch may be the source's. Its consumer must not conclude that mirrored records were
         // truncated.
@@ -379,14 +386,13 @@ impl ReplicaReader<'_> {
             _ => partition.role().promotion_offset,
         };
 
-        let fallback = EpochLookupResult {
-            epoch: end_min.map_or(LeaderEpoch::UNKNOWN, |_| item.requested_epoch.min(current)),
-            end: end_min.unwrap_or(Offset(-1)),
+        let no_offset = Offset(-1);
+        let (epoch, end) = match (epoch_end, end_min) {
+            (Some(found), _) => (found.epoch, found.end.max(end_min.unwrap_or(no_offset))),
+            (None, Some(end_min)) => (item.requested_epoch.min(current), end_min),
+            (None, None) => (LeaderEpoch::UNKNOWN, no_offset),
         };
-        Ok(epoch_end.map_or(fallback, |epoch_end| EpochLookupResult {
-            epoch: epoch_end.epoch,
-            end: epoch_end.end.max(fallback.end),
-        }))
+        Ok(EpochLookupResult { epoch, end })
     }
 
     /// Returns the partition's mirror status. Fails unless the replica is a ready leader.

@@ -5,6 +5,7 @@ use corelog_cluster::TopicSettings;
 use corelog_partition::Partition;
 
 use super::append::PendingBatches;
+use super::cx::ReplicaContext;
 use super::maintenance::MaintenanceState;
 use super::mirror::MirrorSession;
 use super::restore::RestoredPartition;
@@ -140,9 +141,24 @@ impl Replica {
         &self.partition
     }
 
+    /// Returns `topic-partition` for log lines, with the topic's id if its name is unknown.
+    pub(super) fn partition_label(&self, cx: &ReplicaContext<'_>) -> String {
+        let key = self.assignment.key;
+        match cx.image.topic(key.topic) {
+            Some(topic) => format!("{}-{}", topic.name, key.partition),
+            None => format!("{}-{}", key.topic, key.partition),
+        }
+    }
+
     /// Returns whether the replica is a healthy leader that has committed an entry of its term.
     pub(crate) fn accepts_appends(&self) -> bool {
         self.partition.is_ready() && self.check_health().is_ok()
+    }
+
+    /// Returns whether the replica is a ready leader outside a leader transfer. A transfer waits
+    /// until no proposal is in flight.
+    pub(super) fn may_propose(&self) -> bool {
+        self.accepts_appends() && !self.is_transferring
     }
 
     /// Returns a `Storage` error if the replica has failed or is corrupt.
@@ -153,14 +169,13 @@ impl Replica {
         }
     }
 
-    /// Returns the leader and epoch that consensus last reported to a replica. Announcements of
-    /// other nodes don't change them.
+    /// Returns the leader and epoch that consensus last reported. Announcements of other nodes
+    /// don't change them.
     pub(crate) fn raft_leadership(&self) -> Leadership {
         self.leadership
     }
 
-    /// Returns the last leader known to a replica, with its epoch, even if the partition has no
-    /// leader now.
+    /// Returns the last known leader, with its epoch, even if the partition has no leader now.
     pub(crate) fn last_known_leadership(&self) -> Leadership {
         self.last_known_leadership
     }

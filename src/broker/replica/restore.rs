@@ -226,8 +226,10 @@ pub(crate) fn checkpoint_after_lost_batches(
     // All markers have the same size, which is the only way to recognize a lost one.
     let marker_bytes = marker.to_batch(ProducerId(0), ProducerEpoch(0), now).len() as u64;
 
-    if let Some(checkpoint) = &log.checkpoint {
-        ProducerStates::restore(&checkpoint.data, now).ok()?;
+    if let Some(checkpoint) = &log.checkpoint
+        && ProducerStates::restore(&checkpoint.data, now).is_err()
+    {
+        return None;
     }
 
     let settled = RestoredGroup {
@@ -310,9 +312,11 @@ fn last_consistent_position(log: &RestoredGroup) -> LogPosition {
 /// Returns the offset after the entries of the last settled term. Later terms may have assigned the
 /// offsets of lost entries to other transactions.
 fn end_of_settled_term(log: &RestoredGroup) -> Offset {
-    let mut entries = log.entries.iter();
-    let last = entries.rfind(|entry| entry.term <= log.settled.term);
-    last.map_or(log.settled.next_offset, |entry| entry.next_offset)
+    let settled_term = log.settled.term;
+    match log.entries.iter().rfind(|entry| entry.term <= settled_term) {
+        Some(last) => last.next_offset,
+        None => log.settled.next_offset,
+    }
 }
 
 /// Applies the selected batches and control entries of the journal to the producer state, in log
@@ -342,23 +346,24 @@ fn replay_producer_state(
 /// If the extent of a loss is unknown, its first offset lies below the end. So a consumer that
 /// reaches the loss gets an error, and doesn't mistake it for the log's end.
 fn readable_end(log: &RestoredGroup) -> Offset {
-    let corrupt_ends = log
-        .corruption
+    log.corruption
         .iter()
         .map(|corruption| match corruption.next_offset {
+            // The extent of this loss is unknown.
             Offset(i64::MAX) => corruption.base_offset.plus(1),
             end => end,
-        });
-    corrupt_ends.fold(log.last().next_offset, Offset::max)
+        })
+        .fold(log.last().next_offset, Offset::max)
 }
 
 /// Returns the leader epochs of the settled entries. Later epochs are added as their entries
 /// commit.
 fn settled_epochs(log: &RestoredGroup) -> LeaderEpochCache {
     let mut epochs = LeaderEpochCache::default();
-    let terms = log.terms.iter();
-    for start in terms.filter(|start| start.index <= log.settled.index) {
-        epochs.record_batch(LeaderEpoch::of(start.term), start.offset);
+    for start in &log.terms {
+        if start.index <= log.settled.index {
+            epochs.record_batch(LeaderEpoch::of(start.term), start.offset);
+        }
     }
     epochs
 }

@@ -115,7 +115,11 @@ impl RetentionReads {
 
     /// Returns the row of the index object that should be read now.
     fn due_index(&self, now: Monotonic) -> Option<ObjectRow> {
-        self.wanted_index.filter(|_| now >= self.index_retry_at)
+        if now >= self.index_retry_at {
+            self.wanted_index
+        } else {
+            None
+        }
     }
 }
 
@@ -134,8 +138,10 @@ impl Replica {
 
     /// Returns the objects to read now, if any. [`Self::finish_retention_reads`] must follow.
     pub(crate) fn begin_retention_reads(&mut self, now: Monotonic) -> Option<RetentionReadRequest> {
-        let epoch = self.partition.leading_epoch();
-        let epoch = epoch.filter(|_| self.needs_retention_reads(now))?;
+        let epoch = self.partition.leading_epoch()?;
+        if !self.needs_retention_reads(now) {
+            return None;
+        }
 
         let key = self.assignment.key;
         let prefix = PartitionPrefix {
@@ -143,7 +149,7 @@ impl Replica {
             partition: key.partition,
         };
         let start = self.latest_local_start();
-        let state = self.latest_state()?.clone();
+        let state = self.latest_tier_state()?.clone();
 
         let reads = &mut self.maintenance.tier_retention.as_mut()?.reads;
         let footers_end = reads.due_footers(now);
@@ -168,13 +174,10 @@ impl Replica {
         outcome: RetentionReadOutcome,
         cx: &mut ReplicaContext<'_>,
     ) {
-        let is_current = self.partition.leading_epoch() == Some(epoch);
-        let Some(retention) = self
-            .maintenance
-            .tier_retention
-            .as_mut()
-            .filter(|_| is_current)
-        else {
+        if self.partition.leading_epoch() != Some(epoch) {
+            return;
+        }
+        let Some(retention) = &mut self.maintenance.tier_retention else {
             return;
         };
 
@@ -195,11 +198,14 @@ impl Replica {
             None => {}
         }
 
+        // The request had no footers, or their verification was discarded meanwhile.
         if reads.footers != FooterCheck::Running {
             return;
         }
-        let verified = |end| FooterCheck::Verified { end, at: now };
-        reads.footers = outcome.verified_end.map_or(FooterCheck::Unneeded, verified);
+        reads.footers = match outcome.verified_end {
+            Some(end) => FooterCheck::Verified { end, at: now },
+            None => FooterCheck::Unneeded,
+        };
 
         if let Some(error) = outcome.footer_error {
             reads.footers_retry_at = retry_at;
@@ -228,20 +234,20 @@ impl Replica {
         error: &corelog_tier::Error,
         cx: &mut ReplicaContext<'_>,
     ) {
-        let end = self
-            .latest_local_start()
-            .max(verified_end.unwrap_or_default());
-        let state = self
-            .latest_state()
-            .filter(|state| state.uploaded_end() > end);
-        if let Some(mut state) = state.cloned() {
-            let partition = self.partition_label(cx);
-            tracing::warn!(
-                partition,
-                "uploading the records from offset {end} again: {error}"
-            );
-            state.cut(end);
-            self.propose_tier_state(state, cx);
-        }
+        let local_start = self.latest_local_start();
+        let end = local_start.max(verified_end.unwrap_or_default());
+        let mut state = match self.latest_tier_state() {
+            Some(state) if state.uploaded_end() > end => state.clone(),
+            _ => return,
+        };
+
+        let partition = self.partition_label(cx);
+        tracing::warn!(
+            partition,
+            "uploading the records from offset {end} again: {error}"
+        );
+
+        state.cut(end);
+        self.propose_tier_state(state, cx);
     }
 }

@@ -44,6 +44,7 @@ pub(super) fn expire_rows(
     // The size of all uploaded records after the row at hand.
     let mut newer_bytes = 0;
 
+    // Each round handles one level of the index, from the state's own rows downwards.
     loop {
         newer_bytes += rows.iter().map(ObjectRow::retained_bytes).sum::<u64>();
         let mut first_kept = None;
@@ -68,9 +69,10 @@ pub(super) fn expire_rows(
             return expiry;
         }
 
-        let is_named =
-            |index: &&IndexObject| (index.row.name, index.row.level) == (row.name, row.level);
-        let Some(index) = indexes.iter().find(is_named) else {
+        let index = indexes
+            .iter()
+            .find(|index| index.row.name == row.name && index.row.level == row.level);
+        let Some(index) = index else {
             expiry.unread_index = Some(row);
             return expiry;
         };
@@ -85,8 +87,10 @@ impl RowLimits {
         let is_old = self
             .cutoff
             .is_some_and(|cutoff| row.retention_time < cutoff);
-        is_old && row.end <= self.recent_from
-            || self.bytes_kept.is_some_and(|kept| newer_bytes >= kept)
+        let has_expired = is_old && row.end <= self.recent_from;
+        let exceeds_size = self.bytes_kept.is_some_and(|kept| newer_bytes >= kept);
+
+        has_expired || exceeds_size
     }
 
     /// Returns whether the oldest records of `row` may exceed a limit. A row has only the time of

@@ -76,14 +76,17 @@ impl TierProgress {
                 .iter()
                 .find(|old| old.offsets == lost.offsets && old.error.kind == lost.error.kind);
             let is_new = !known.iter().any(|old| old.overlaps(&lost.offsets));
-            if self.insert_loss(same.unwrap_or(&lost).clone()) && is_new {
+            let is_added = self.insert_loss(same.unwrap_or(&lost).clone());
+            if is_added && is_new {
                 log_loss(&lost, partition);
             }
         }
 
         // Reads have found these during the audit.
         for lost in known.into_iter().filter(|lost| !audited.contains(lost)) {
-            self.has_unaudited_loss |= self.insert_loss(lost);
+            if self.insert_loss(lost) {
+                self.has_unaudited_loss = true;
+            }
         }
     }
 
@@ -147,12 +150,14 @@ impl Replica {
 
     /// Returns the size of the objects that no row names, and that no sweep is due to delete.
     pub(crate) fn leftover_bytes(&self) -> u64 {
-        let found = self.tier_progress().map(|progress| progress.leftover_bytes);
-        let stored = self
-            .partition
-            .tier_state()
-            .map(|state| state.findings().leftover_bytes);
-        found.or(stored).unwrap_or(0)
+        if let Some(progress) = self.tier_progress() {
+            return progress.leftover_bytes;
+        }
+
+        match self.partition.tier_state() {
+            Some(state) => state.findings().leftover_bytes,
+            None => 0,
+        }
     }
 }
 

@@ -48,7 +48,13 @@ impl Replica {
     /// an upload.
     pub(crate) fn local_retention_demand(&self) -> Option<Offset> {
         let demand = self.maintenance.tier_retention.as_ref()?.demand?;
-        (demand > self.partition.tier_state()?.uploaded_end()).then_some(demand)
+        let uploaded_end = self.partition.tier_state()?.uploaded_end();
+
+        if demand > uploaded_end {
+            Some(demand)
+        } else {
+            None
+        }
     }
 
     /// Returns the time from which `retention.ms` counts for a row that ends at `end`. Records
@@ -102,32 +108,33 @@ impl Replica {
         let Some(state) = self.partition.tier_state() else {
             return segments_start;
         };
-        let segments = self.check_segments(times, cx)?;
+        let segments = self.check_tiered_retention(times, cx)?;
 
         let settings = &self.assignment.settings;
-        let age = settings.retention_age.filter(|_| settings.cleanup.delete);
-        let bytes = settings.retention_bytes.filter(|_| settings.cleanup.delete);
+        let (age, bytes) = if settings.cleanup.delete {
+            (settings.retention_age, settings.retention_bytes)
+        } else {
+            (None, None)
+        };
         let limits = RowLimits {
             cutoff: age.map(|age| time_before(times.now, age)),
             recent_from: times.recent_from,
             bytes_kept: bytes.map(|bytes| bytes.saturating_sub(segments.bytes_after_uploaded)),
         };
 
-        let reads = &mut self
-            .maintenance
-            .tier_retention
-            .get_or_insert_default()
-            .reads;
-        let rows = expire_rows(state, reads.indexes(), limits);
-        reads.request_index(rows.unread_index);
+        let retention = self.maintenance.tier_retention.get_or_insert_default();
+        let rows = expire_rows(state, retention.reads.indexes(), limits);
+        retention.reads.request_index(rows.unread_index);
+        let start = segments.oversize_end.max(Some(rows.end));
 
         // Timestamps need not ascend, so an expired segment must wait for all rows before it.
         let local_start = self.partition.local_start();
         let has_earlier_rows = rows.kept_from.is_some_and(|kept| kept < local_start);
-        let segments_start = segments_start.filter(|_| !has_earlier_rows);
-        segments_start
-            .max(segments.oversize_end)
-            .max(Some(rows.end))
+        if has_earlier_rows {
+            start
+        } else {
+            start.max(segments_start)
+        }
     }
 
     /// Returns whether retention may move the topic start to `start` now. Moves that free no disk
@@ -135,27 +142,24 @@ impl Replica {
     pub(super) fn is_topic_start_due(&self, start: Offset, cx: &ReplicaContext<'_>) -> bool {
         let retention = self.maintenance.tier_retention.as_ref();
         let last_move = retention.and_then(|retention| retention.last_topic_start_move);
-        let Some(((moved_at, uploaded_end), state)) = last_move.zip(self.partition.tier_state())
+        let (Some((moved_at, uploaded_end)), Some(state)) =
+            (last_move, self.partition.tier_state())
         else {
             return true;
         };
 
         let settings = &self.assignment.settings;
-        let only_ages = state.uploaded_end() == uploaded_end
+        let is_idle = state.uploaded_end() == uploaded_end
             && settings
                 .retention_bytes
                 .is_none_or(|bytes| state.retained_bytes() <= bytes);
-        let age = settings
-            .retention_age
-            .filter(|_| only_ages)
-            .unwrap_or_default();
-        let interval = cx
-            .env
-            .tier_options()
-            .commit_interval()
-            .max(age / IDLE_MOVES_MAX);
+        let mut interval = cx.env.tier_options().commit_interval();
+        if is_idle && let Some(age) = settings.retention_age {
+            interval = interval.max(age / IDLE_MOVES_MAX);
+        }
 
-        start > self.partition.local_start() || cx.env.now().since(moved_at) >= interval
+        let frees_disk_space = start > self.partition.local_start();
+        frees_disk_space || cx.env.now().since(moved_at) >= interval
     }
 
     /// Records for [`Self::is_topic_start_due`] that retention has proposed a topic start.
@@ -173,12 +177,12 @@ impl Replica {
         times: RetentionTimes,
         cx: &ReplicaContext<'_>,
     ) -> Option<TierDeletion> {
-        match self.local_retention_start(&times, cx) {
-            Some(start) => Some(TierDeletion::LocalRecords(start, times)),
-            None => self
-                .turned_off_start(times.now, cx)
-                .map(TierDeletion::UploadedRecords),
+        if let Some(start) = self.local_retention_start(&times, cx) {
+            return Some(TierDeletion::LocalRecords(start, times));
         }
+
+        let start = self.start_without_tiering(times.now, cx)?;
+        Some(TierDeletion::UploadedRecords(start))
     }
 
     /// Decides again by the current settings and the permit's time `now`, and deletes no more than
@@ -191,13 +195,15 @@ impl Replica {
     ) {
         match plan {
             TierDeletion::LocalRecords(bound, times) => {
-                let start = self.local_retention_start(&RetentionTimes { now, ..times }, cx);
-                if let Some(start) = start.filter(|_| bound > self.latest_local_start()) {
+                let times = RetentionTimes { now, ..times };
+                if let Some(start) = self.local_retention_start(&times, cx)
+                    && bound > self.latest_local_start()
+                {
                     self.drop_local_records(start.min(bound), cx);
                 }
             }
             TierDeletion::UploadedRecords(bound) => {
-                if let Some(start) = self.turned_off_start(now, cx) {
+                if let Some(start) = self.start_without_tiering(now, cx) {
                     self.give_up_uploaded(start.min(bound), cx);
                 }
             }
@@ -221,14 +227,12 @@ impl Replica {
         cx: &ReplicaContext<'_>,
     ) -> Option<Offset> {
         let committed_end = self.partition.tier_state()?.uploaded_end();
-        let uploaded_end = committed_end.min(self.latest_state()?.uploaded_end());
+        let uploaded_end = committed_end.min(self.latest_tier_state()?.uploaded_end());
 
-        let applies = self.assignment.settings.tiering.allows_uploads()
+        let may_upload = self.assignment.settings.tiering.allows_uploads()
             && !cx.env.tier_options().is_read_only;
-        let limits_end = self
-            .check_segments(times, cx)?
-            .local_end
-            .filter(|_| applies);
+        let segments = self.check_tiered_retention(times, cx)?;
+        let limits_end = if may_upload { segments.local_end } else { None };
         let early_end = self.early_drop_end(cx.env);
 
         // A mirror process compares the last batch, and should not depend on the bucket for that.
@@ -255,7 +259,7 @@ impl Replica {
     }
 
     /// Applies the limits to the segments. Returns `None` unless the partition has a tier state.
-    fn check_segments(
+    fn check_tiered_retention(
         &self,
         times: &RetentionTimes,
         cx: &ReplicaContext<'_>,
@@ -273,26 +277,30 @@ impl Replica {
 
     /// Returns the topic start of a partition whose uploaded records must go, because tiering was
     /// turned off. `None` if there is nothing to do now.
-    fn turned_off_start(&self, now: TimestampMs, cx: &ReplicaContext<'_>) -> Option<Offset> {
+    fn start_without_tiering(&self, now: TimestampMs, cx: &ReplicaContext<'_>) -> Option<Offset> {
         if !self.assignment.settings.tiering.requests_deletion() {
             return None;
         }
 
-        let state = self.latest_state()?;
+        let state = self.latest_tier_state()?;
         let local_start = self.latest_local_start();
         let start = self
             .limit_to_reverse_end(local_start, now, cx)
             .max(state.topic_start());
 
         let drops_rows = start == local_start && state.uploaded_end() > start;
-        (drops_rows || start > state.topic_start()).then_some(start)
+        if drops_rows || start > state.topic_start() {
+            Some(start)
+        } else {
+            None
+        }
     }
 
     /// Proposes the topic start `start`. If all later records are local, this drops their rows too.
     fn give_up_uploaded(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
         self.record_forced_release(start, cx);
 
-        match self.latest_state().cloned() {
+        match self.latest_tier_state().cloned() {
             Some(mut state) if start == self.latest_local_start() => {
                 state.drop_all_rows(start);
                 self.propose_tier_state(state, cx);

@@ -34,10 +34,14 @@ struct UncommittedStates {
 impl StartProposals {
     /// Records that the oldest proposed state has committed.
     pub(super) fn record_state_commit(&mut self) {
-        self.uncommitted.take_if(|states| states.count == 1);
-        if let Some(states) = &mut self.uncommitted {
-            states.count -= 1;
-            states.commits_until_rows = states.commits_until_rows.saturating_sub(1);
+        let Some(states) = &mut self.uncommitted else {
+            return;
+        };
+
+        states.count -= 1;
+        states.commits_until_rows = states.commits_until_rows.saturating_sub(1);
+        if states.count == 0 {
+            self.uncommitted = None;
         }
     }
 }
@@ -58,11 +62,11 @@ impl Replica {
     /// If `state` builds on the committed state, [`Self::may_propose_tier_state`] must hold in this
     /// step. It holds again once the entry has committed.
     pub(crate) fn propose_tier_state(&mut self, mut state: TierState, cx: &mut ReplicaContext<'_>) {
-        if let Some(latest) = self.latest_state() {
+        if let Some(latest) = self.latest_tier_state() {
             state.advance_topic_start(latest.topic_start());
         }
 
-        let states = self.propose_entry(state, cx);
+        let states = self.propose_tier_entry(state, cx);
         states.commits_until_rows = states.count;
     }
 
@@ -71,7 +75,7 @@ impl Replica {
     pub(super) fn begin_tier_state(&mut self, cx: &mut ReplicaContext<'_>) {
         if self.assignment.settings.tiering.is_enabled
             && self.may_propose()
-            && self.latest_state().is_none()
+            && self.latest_tier_state().is_none()
         {
             self.propose_tier_state(TierState::new(self.latest_local_start()), cx);
         }
@@ -80,7 +84,7 @@ impl Replica {
     /// Proposes to delete the records below `start`, wherever they are. The log's own state chooses
     /// the kind of entry, because the settings may be stale.
     pub(super) fn propose_topic_start(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
-        let Some(latest) = self.latest_state() else {
+        let Some(latest) = self.latest_tier_state() else {
             return self.propose_local_start(start, cx);
         };
         if start <= latest.topic_start() {
@@ -96,7 +100,7 @@ impl Replica {
         if state.origin() > latest.origin() {
             self.propose_tier_state(state, cx);
         } else {
-            self.propose_entry(state, cx);
+            self.propose_tier_entry(state, cx);
         }
     }
 
@@ -106,17 +110,18 @@ impl Replica {
     /// If the partition has a tier state, and some of these records are not uploaded.
     pub(super) fn propose_local_start(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
         assert!(
-            self.latest_state()
-                .is_none_or(|state| start <= state.uploaded_end())
+            self.latest_tier_state()
+                .is_none_or(|state| start <= state.uploaded_end()),
+            "a tiered partition drops only uploaded records from its disks"
         );
 
         // A snapshot has the rows of later entries, and a recovery may lose those entries.
         // Followers that have replayed this log then lack the rows, and need them before they drop
         // the records.
         if !self.maintenance.start_proposals.has_proposed_state
-            && let Some(state) = self.latest_state().cloned()
+            && let Some(state) = self.latest_tier_state().cloned()
         {
-            self.propose_entry(state, cx);
+            self.propose_tier_entry(state, cx);
         }
 
         let proposals = &mut self.maintenance.start_proposals;
@@ -125,27 +130,39 @@ impl Replica {
     }
 
     /// Returns the state that a ready leader will have once its proposals have committed.
-    pub(super) fn latest_state(&self) -> Option<&TierState> {
-        let uncommitted = self.maintenance.start_proposals.uncommitted.as_ref();
-        let proposed = uncommitted.map(|states| &states.latest);
-        proposed.or(self.partition.tier_state())
+    pub(super) fn latest_tier_state(&self) -> Option<&TierState> {
+        match &self.maintenance.start_proposals.uncommitted {
+            Some(states) => Some(&states.latest),
+            None => self.partition.tier_state(),
+        }
     }
 
     /// Returns the local start that a ready leader will have once its proposals have committed.
     pub(super) fn latest_local_start(&self) -> Offset {
         let proposed = self.maintenance.start_proposals.local_start;
         let start = self.partition.local_start().max(proposed);
-        self.latest_state()
-            .map_or(start, |state| start.max(state.topic_start()))
+        match self.latest_tier_state() {
+            Some(state) => start.max(state.topic_start()),
+            None => start,
+        }
     }
 
     /// Proposes the control entry with `state`, and adds it to the uncommitted ones.
-    fn propose_entry<'a>(
-        &'a mut self,
+    fn propose_tier_entry(
+        &mut self,
         state: TierState,
         cx: &mut ReplicaContext<'_>,
-    ) -> &'a mut UncommittedStates {
-        assert!(state.uploaded_end() <= self.partition.high_watermark());
+    ) -> &mut UncommittedStates {
+        assert!(
+            state.uploaded_end() <= self.partition.high_watermark(),
+            "only committed records are uploaded"
+        );
+        if let Some(latest) = self.latest_tier_state() {
+            assert!(
+                state.topic_start() >= latest.topic_start(),
+                "the topic start never goes back"
+            );
+        }
 
         let sections = ControlSections {
             tier: Some(state.clone()),
@@ -155,11 +172,14 @@ impl Replica {
         self.maintenance.start_proposals.has_proposed_state = true;
 
         let uncommitted = &mut self.maintenance.start_proposals.uncommitted;
-        let earlier = uncommitted.take();
+        let (earlier_count, commits_until_rows) = match uncommitted.take() {
+            Some(earlier) => (earlier.count, earlier.commits_until_rows),
+            None => (0, 0),
+        };
         uncommitted.insert(Box::new(UncommittedStates {
             latest: state,
-            count: 1 + earlier.as_ref().map_or(0, |states| states.count),
-            commits_until_rows: earlier.map_or(0, |states| states.commits_until_rows),
+            count: earlier_count + 1,
+            commits_until_rows,
         }))
     }
 }

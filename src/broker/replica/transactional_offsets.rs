@@ -30,8 +30,8 @@ impl Replica {
             // The producer state doesn't include this marker yet, and the offsets would be appended
             // after it.
             _ if self.batches.has_held_marker(producer.id) => Err(Error::Unavailable),
-            ProducerTransactionStatus::Closed { last_marker: ended }
-                if !verified.may_open(ended) =>
+            ProducerTransactionStatus::Closed { last_marker }
+                if !verified.may_open(last_marker) =>
             {
                 Err(Error::NotInTransaction)
             }

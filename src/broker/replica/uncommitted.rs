@@ -72,7 +72,7 @@ impl Replica {
     }
 
     /// Adds `bytes` to the uncommitted backlog, unless the partition has only one replica.
-    pub(super) fn record_proposal(&mut self, bytes: u64, cx: &ReplicaContext<'_>) {
+    pub(super) fn add_to_backlog(&mut self, bytes: u64, cx: &ReplicaContext<'_>) {
         if !self.assignment.is_sole_replica() {
             let uncommitted = &mut self.batches.uncommitted;
             uncommitted.bytes += bytes;
@@ -84,13 +84,13 @@ impl Replica {
 
     /// Records that a batch is held for [`AppendCapacity::AfterCommit`], so that the next commit
     /// retries it.
-    pub(super) fn await_commit(&mut self) {
+    pub(super) fn retry_after_next_commit(&mut self) {
         self.batches.uncommitted.has_held_batches = true;
     }
 
     /// Subtracts `bytes` from the uncommitted backlog, and retries the batches that waited for a
     /// commit.
-    pub(super) fn record_commit(&mut self, bytes: u64, cx: &mut ReplicaContext<'_>) {
+    pub(super) fn subtract_from_backlog(&mut self, bytes: u64, cx: &mut ReplicaContext<'_>) {
         if self.batches.uncommitted.waiting_since.is_none() {
             return;
         }
@@ -98,7 +98,7 @@ impl Replica {
         let backlog = std::mem::take(&mut self.batches.uncommitted);
         let remaining_bytes = backlog.bytes.saturating_sub(bytes);
         if remaining_bytes > 0 && self.partition.high_watermark() < self.partition.next_offset() {
-            self.record_proposal(remaining_bytes, cx);
+            self.add_to_backlog(remaining_bytes, cx);
         }
 
         if backlog.has_warned {
@@ -111,7 +111,7 @@ impl Replica {
     }
 
     /// Refuses the batches that are held for an overdue commit, and logs a warning once.
-    pub(super) fn refuse_if_overdue(&mut self, cx: &mut ReplicaContext<'_>) {
+    pub(super) fn refuse_held_if_overdue(&mut self, cx: &mut ReplicaContext<'_>) {
         if !self.is_commit_overdue(cx.env.now()) {
             return;
         }
@@ -120,7 +120,8 @@ impl Replica {
         let bytes = uncommitted.bytes;
         let has_held_batches = std::mem::take(&mut uncommitted.has_held_batches);
 
-        if !std::mem::replace(&mut uncommitted.has_warned, true) {
+        if !uncommitted.has_warned {
+            uncommitted.has_warned = true;
             tracing::warn!(
                 partition = self.partition_label(cx),
                 "no quorum has stored this partition's last {bytes} bytes for {COMMIT_WAIT_MAX:?}: producers are \
@@ -131,15 +132,6 @@ impl Replica {
         if has_held_batches {
             // The retry refuses each batch, because the commit is overdue.
             self.retry_held_batches(cx);
-        }
-    }
-
-    /// Returns `topic-partition` for log lines, with the topic's id if its name is unknown.
-    pub(super) fn partition_label(&self, cx: &ReplicaContext<'_>) -> String {
-        let key = self.assignment.key;
-        match cx.image.topic(key.topic) {
-            Some(topic) => format!("{}-{}", topic.name, key.partition),
-            None => format!("{}-{}", key.topic, key.partition),
         }
     }
 }

@@ -91,8 +91,11 @@ impl Replica {
         };
 
         watch.limits = limits;
-        if watch.is_notice_due() && watch.report(id, effects).has_ended {
-            return;
+        if watch.is_notice_due() {
+            let notice = watch.report(id, effects);
+            if notice.has_ended {
+                return;
+            }
         }
 
         watches.armed.insert(id, watch);
@@ -123,17 +126,20 @@ impl Replica {
                 return true;
             }
 
-            !watch.report(*id, effects).has_ended
+            let notice = watch.report(*id, effects);
+            !notice.has_ended
         });
     }
 
     /// Ends all watches with a notice, so that their fetches read again. It is for changes outside
     /// the replica's state: a finished download, or the end of the replica itself.
     pub(crate) fn end_watches(&mut self, effects: &mut Effects) {
-        if let Some(watches) = self.watches.take() {
-            let armed = watches.armed.iter();
-            let notices = armed.map(|(id, watch)| watch.final_notice(*id));
-            effects.watch_notices.extend(notices);
+        let Some(watches) = self.watches.take() else {
+            return;
+        };
+
+        for (id, watch) in &watches.armed {
+            effects.watch_notices.push(watch.final_notice(*id));
         }
     }
 
@@ -223,7 +229,12 @@ impl ReadableState {
         }
 
         // The end of a transaction also makes earlier batches stable, whose size is unknown here.
-        let is_all_stable = |state: &Self| state.last_stable == state.high_watermark;
-        (is_all_stable(previous) && is_all_stable(self)).then_some(bytes)
+        let was_all_stable = previous.last_stable == previous.high_watermark;
+        let is_all_stable = self.last_stable == self.high_watermark;
+        if was_all_stable && is_all_stable {
+            Some(bytes)
+        } else {
+            None
+        }
     }
 }

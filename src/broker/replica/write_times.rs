@@ -47,10 +47,11 @@ impl WriteTimes {
             interval,
         } = time;
 
-        let last_sampled_at = self.samples.back().map(|(_, since)| *since);
-        if last_sampled_at.is_none_or(|last_sampled_at| {
-            now.since(last_sampled_at) >= interval / SAMPLES_PER_INTERVAL
-        }) {
+        let is_sample_due = match self.samples.back() {
+            Some((_, sampled_at)) => now.since(*sampled_at) >= interval / SAMPLES_PER_INTERVAL,
+            None => true,
+        };
+        if is_sample_due {
             self.samples.push_back((end, now));
         }
 

@@ -58,17 +58,14 @@ impl UploadingLeader<'_, '_> {
         report: &mut AuditReport,
         is_owner: bool,
     ) -> Option<()> {
-        self.check_current(view)?;
+        if self.is_outdated(view) {
+            return None;
+        }
         self.uploads.schedule.finish_audit();
 
         // A sweep may have deleted the oldest objects meanwhile.
         let retained = self.state().topic_start()..view.offsets().end;
-        report.losses = Vec::from_iter(
-            report
-                .losses
-                .iter()
-                .filter_map(|lost| lost.within(&retained)),
-        );
+        report.losses = losses_within(&report.losses, &retained);
 
         report
             .unnamed
@@ -108,7 +105,9 @@ impl UploadingLeader<'_, '_> {
         builder: DataObjectBuilder,
         aborted: Vec<AbortedSpan>,
     ) -> Option<DataObject> {
-        self.check_current(view)?;
+        if self.is_outdated(view) {
+            return None;
+        }
 
         self.finish_object(builder, aborted, self.rt.random(), view.state.clone())
     }
@@ -128,7 +127,9 @@ impl UploadingLeader<'_, '_> {
             return Some(true);
         }
 
-        self.check_current(view)?;
+        if self.is_outdated(view) {
+            return None;
+        }
         if self.replica.may_propose_tier_state() {
             self.replica.propose_tier_state(state, self.cx);
         }
@@ -148,12 +149,7 @@ impl UploadingLeader<'_, '_> {
         let local = self.replica.partition.local_start()..self.state().uploaded_end();
         let uploaded = self.state().topic_start()..local.end.max(local.start);
         let progress = self.replica.tier_progress.get_or_insert_default();
-        progress.losses = Vec::from_iter(
-            progress
-                .losses
-                .iter()
-                .filter_map(|lost| lost.within(&uploaded)),
-        );
+        progress.losses = losses_within(&progress.losses, &uploaded);
         if std::mem::take(&mut progress.has_unaudited_loss) {
             // The audit finds the loss's extent, and may rebuild an index.
             self.uploads.schedule.plan_audit(self.now);
@@ -183,13 +179,14 @@ impl UploadingLeader<'_, '_> {
         }
     }
 
-    /// Returns `None` after an election, a move to another bucket, or a new patch.
-    fn check_current(&self, view: &BucketView) -> Option<()> {
-        let mut patches = self.state().findings().patches().iter();
-        let is_current = view.epoch == self.uploads.epoch
-            && view.location.as_ref() == self.cx.image.tier_location()
-            && patches.all(|patch| view.state.findings().patches().contains(patch));
-        is_current.then_some(())
+    /// Returns whether an election, a move to another bucket, or a new patch has followed `view`.
+    fn is_outdated(&self, view: &BucketView) -> bool {
+        let patches = self.state().findings().patches();
+        let known_patches = view.state.findings().patches();
+
+        view.epoch != self.uploads.epoch
+            || view.location.as_ref() != self.cx.image.tier_location()
+            || patches.iter().any(|patch| !known_patches.contains(patch))
     }
 
     /// Returns whether an object that no row of `view` names needs an operator's decision.
@@ -216,4 +213,12 @@ impl UploadingLeader<'_, '_> {
         }
         !deletable.contains(name)
     }
+}
+
+/// Returns the parts of `losses` that lie within `offsets`.
+fn losses_within(losses: &[LostRange], offsets: &Range<Offset>) -> Vec<LostRange> {
+    losses
+        .iter()
+        .filter_map(|lost| lost.within(offsets))
+        .collect()
 }

@@ -72,7 +72,7 @@ pub(crate) struct UploadingLeader<'a, 'b> {
 }
 
 impl LeaderUploads {
-    fn new(epoch: LeaderEpoch, end: Offset, rt: &Runtime, options: &TierOptions) -> Self {
+    fn new(epoch: LeaderEpoch, inherited_end: Offset, rt: &Runtime, options: &TierOptions) -> Self {
         let random_part = |whole: Duration| whole.mul_f64(rt.random() as f64 / u64::MAX as f64);
         let delay_max = options.upload_delay_max;
         let now = rt.now();
@@ -80,7 +80,7 @@ impl LeaderUploads {
         Self {
             epoch,
             began_at: now,
-            inherited_end: end,
+            inherited_end,
             delay: delay_max - random_part(delay_max / DELAY_JITTER_DIVISOR),
             arrivals: ArrivalTimes::default(),
             pipeline: None,
@@ -106,28 +106,28 @@ impl Replica {
     ) -> Option<O> {
         let partition = &self.partition;
         let is_tiered_leader = partition.tier_state().is_some() && partition.is_ready();
-        let epoch = partition.leading_epoch().filter(|_| is_tiered_leader);
-        if self
-            .uploads
-            .take_if(|old| Some(old.epoch) != epoch)
-            .is_some()
+        let epoch = if is_tiered_leader {
+            partition.leading_epoch()
+        } else {
+            None
+        };
+        if let Some(uploads) = &self.uploads
+            && Some(uploads.epoch) != epoch
         {
+            self.uploads = None;
             self.tier_progress = None;
         }
         let epoch = epoch?;
-        if self.uploads.is_none() {
-            self.tier_progress = Some(Box::new(TierProgress::new(self.committed_state())));
-        }
 
-        let begin = || {
-            Box::new(LeaderUploads::new(
-                epoch,
-                partition.high_watermark(),
-                rt,
-                options,
-            ))
+        // The uploads leave the replica during the step, so that the step can borrow both.
+        let mut uploads = match self.uploads.take() {
+            Some(uploads) => uploads,
+            None => {
+                self.tier_progress = Some(Box::new(TierProgress::new(self.committed_tier_state())));
+                let inherited_end = partition.high_watermark();
+                Box::new(LeaderUploads::new(epoch, inherited_end, rt, options))
+            }
         };
-        let mut uploads = self.uploads.take().unwrap_or_else(begin);
 
         let mut leader = UploadingLeader {
             replica: self,
@@ -145,7 +145,7 @@ impl Replica {
         Some(output)
     }
 
-    fn committed_state(&self) -> &TierState {
+    fn committed_tier_state(&self) -> &TierState {
         let state = self.partition.tier_state();
         state.expect("an uploading leader has a tier state")
     }
@@ -160,7 +160,13 @@ impl UploadingLeader<'_, '_> {
         self.refresh_progress();
         self.uploads.schedule.advance(self.now, self.options);
 
-        Chore::ALL.map(|chore| self.is_due(chore).then_some(chore))
+        Chore::ALL.map(|chore| {
+            if self.is_due(chore) {
+                Some(chore)
+            } else {
+                None
+            }
+        })
     }
 
     pub(crate) fn is_due(&self, chore: Chore) -> bool {
@@ -184,7 +190,7 @@ impl UploadingLeader<'_, '_> {
 
     /// Returns the committed tier state.
     pub(crate) fn state(&self) -> &TierState {
-        self.replica.committed_state()
+        self.replica.committed_tier_state()
     }
 
     /// Returns the approximate size of the stable records that no object has yet.
@@ -197,8 +203,14 @@ impl UploadingLeader<'_, '_> {
     /// Claims the read of the next data object, if that is due. The caller must pass the claim to
     /// [`Self::finish_read`] or [`Self::fail_read`].
     pub(crate) fn begin_read(&mut self) -> Option<ReadClaim> {
-        self.is_object_due().then(|| ReadClaim {
-            id: *self.uploads.reading.insert(self.rt.random()),
+        if !self.is_object_due() {
+            return None;
+        }
+
+        let id = self.rt.random();
+        self.uploads.reading = Some(id);
+        Some(ReadClaim {
+            id,
             offsets: self.objects_end()..self.replica.partition.last_stable(),
         })
     }
@@ -210,7 +222,10 @@ impl UploadingLeader<'_, '_> {
         builder: DataObjectBuilder,
         aborted: Vec<AbortedSpan>,
     ) -> Option<DataObject> {
-        self.uploads.reading.take_if(|id| *id == claim.id)?;
+        if self.uploads.reading != Some(claim.id) {
+            return None;
+        }
+        self.uploads.reading = None;
         self.uploads.read_failure = None;
 
         // This also refuses a read that the local start has overtaken, whose aborted transactions
@@ -262,10 +277,13 @@ impl UploadingLeader<'_, '_> {
 
     /// Ends a read without an object. The same offset is read again only after a pause.
     pub(crate) fn fail_read(&mut self, claim: &ReadClaim, failure: ReadFailure) {
-        if self.uploads.reading.take_if(|id| *id == claim.id).is_some() {
-            let retry_at = self.now + self.options.commit_interval();
-            self.uploads.read_failure = Some((claim.offsets.start, retry_at, failure));
+        if self.uploads.reading != Some(claim.id) {
+            return;
         }
+
+        let retry_at = self.now + self.options.commit_interval();
+        self.uploads.reading = None;
+        self.uploads.read_failure = Some((claim.offsets.start, retry_at, failure));
     }
 
     /// Returns the index object to store, if one is due.
@@ -344,7 +362,7 @@ impl UploadingLeader<'_, '_> {
         let may_upload = self.may_upload();
         if let Some(pipeline) = &mut self.uploads.pipeline {
             pipeline.rebase(
-                self.replica.committed_state(),
+                self.replica.committed_tier_state(),
                 self.replica.may_propose_tier_state(),
             );
             if !may_upload || pipeline.is_drained() {
@@ -359,9 +377,11 @@ impl UploadingLeader<'_, '_> {
         let objects_end = self.objects_end();
         let waiting = self.waiting_offsets();
         let uploads = &mut *self.uploads;
-        uploads
-            .read_failure
-            .take_if(|(offset, ..)| *offset != objects_end);
+        if let Some((failed_offset, ..)) = uploads.read_failure
+            && failed_offset != objects_end
+        {
+            uploads.read_failure = None;
+        }
 
         uploads.arrivals.forget_below(waiting.start);
         if !waiting.is_empty() {
@@ -389,15 +409,17 @@ impl UploadingLeader<'_, '_> {
     }
 
     fn pipeline_mut(&mut self) -> &mut UploadPipeline {
-        let begin = || Box::new(UploadPipeline::new(self.replica.committed_state()));
-        self.uploads.pipeline.get_or_insert_with(begin)
+        self.uploads.pipeline.get_or_insert_with(|| {
+            Box::new(UploadPipeline::new(self.replica.committed_tier_state()))
+        })
     }
 
     /// Returns the offset at which the next data object begins.
     fn objects_end(&self) -> Offset {
-        let end = self
-            .pipeline()
-            .map_or(self.state().uploaded_end(), UploadPipeline::end);
+        let end = match self.pipeline() {
+            Some(pipeline) => pipeline.end(),
+            None => self.state().uploaded_end(),
+        };
         end.max(self.replica.partition.local_start())
     }
 
@@ -423,15 +445,20 @@ impl UploadingLeader<'_, '_> {
     /// Returns whether the records between the last object and `end` should become an object.
     fn are_records_due(&self, end: Offset) -> bool {
         let start = self.objects_end();
+        if start >= end {
+            return false;
+        }
+
+        let is_inherited = start < self.uploads.inherited_end;
+        let demand = self.replica.local_retention_demand();
+        let is_wanted_by_retention = demand.is_some_and(|wanted_end| start < wanted_end);
+        if is_inherited || is_wanted_by_retention {
+            return true;
+        }
+
         let group = self.replica.assignment.group;
-        start < end
-            && (start < self.uploads.inherited_end
-                || self
-                    .replica
-                    .local_retention_demand()
-                    .is_some_and(|wanted| start < wanted)
-                || self.uploads.arrivals.age_of(start, self.now) >= self.uploads.delay
-                || self.log.estimate_bytes(group, start..end) >= self.options.object_bytes_max)
+        let has_waited = self.uploads.arrivals.age_of(start, self.now) >= self.uploads.delay;
+        has_waited || self.log.estimate_bytes(group, start..end) >= self.options.object_bytes_max
     }
 
     fn is_merge_due(&self) -> bool {
@@ -474,6 +501,7 @@ impl UploadingLeader<'_, '_> {
 
         let group = self.replica.assignment.group;
         let mut age = self.uploads.arrivals.age_of(waiting.start, self.now);
+        // Records from before this term have waited longer than this leader has seen them.
         if waiting.start < self.uploads.inherited_end
             && let Some(written) = self.log.written_before(group, waiting.start.plus(1))
             && let Ok(age_ms) = u64::try_from(self.cx.env.wall().0.saturating_sub(written.0))
@@ -488,29 +516,36 @@ impl UploadingLeader<'_, '_> {
         let tiering = self.replica.assignment.settings.tiering;
         let partition = &self.replica.partition;
         let offset = self.objects_end();
-        let corrupt = |reason| Some(UploadObstacle::CorruptRecords { offset, reason });
 
+        if !tiering.is_enabled {
+            return None;
+        }
         if !tiering.allows_uploads() {
-            return tiering.is_enabled.then_some(UploadObstacle::CopyDisabled);
+            return Some(UploadObstacle::CopyDisabled);
         }
         if self.options.is_read_only {
             return Some(UploadObstacle::ReadOnly);
         }
 
         if let Err(error) = self.replica.check_health() {
-            return corrupt(error.to_string());
+            let reason = error.to_string();
+            return Some(UploadObstacle::CorruptRecords { offset, reason });
         }
         if let Some(error) = &self.uploads.put_error {
             return Some(UploadObstacle::Bucket(error.clone()));
         }
         if let Some((.., ReadFailure::Unreadable(reason))) = &self.uploads.read_failure {
-            return corrupt(reason.clone());
+            let reason = reason.clone();
+            return Some(UploadObstacle::CorruptRecords { offset, reason });
         }
 
         let is_blocked = partition.last_stable() <= offset
             && self.uploads.arrivals.age_of(offset, self.now) >= self.options.commit_interval()
             && self.are_records_due(partition.high_watermark());
-        let first_open = is_blocked.then(|| partition.producers().first_unstable());
-        first_open.flatten().map(UploadObstacle::OpenTransaction)
+        if is_blocked && let Some(first_open) = partition.producers().first_unstable() {
+            return Some(UploadObstacle::OpenTransaction(first_open));
+        }
+
+        None
     }
 }

@@ -49,8 +49,7 @@ impl UploadPipeline {
     pub(super) fn rebase(&mut self, committed: &TierState, is_settled: bool) {
         let start = committed.topic_start();
         if start > self.base.topic_start() {
-            let states = [&mut self.base, &mut self.stored].into_iter();
-            for state in states.chain(&mut self.proposed) {
+            for state in self.states_mut() {
                 state.advance_topic_start(start);
             }
             self.pending.retain(|object| object.row.end > start);
@@ -59,8 +58,7 @@ impl UploadPipeline {
         }
 
         if committed.findings() != self.base.findings() {
-            let states = [&mut self.base, &mut self.stored].into_iter();
-            for state in states.chain(&mut self.proposed) {
+            for state in self.states_mut() {
                 state.copy_findings(committed);
             }
         }
@@ -70,9 +68,17 @@ impl UploadPipeline {
         }
 
         // A proposal that left no trace may have committed, and been cut off for a lost object.
-        if self.base != *committed || is_settled && self.proposed.is_some() {
+        let is_proposal_lost = is_settled && self.proposed.is_some();
+        if self.base != *committed || is_proposal_lost {
             *self = Self::new(committed);
         }
+    }
+
+    /// Returns the base, the stored state, and the proposed state if there is one.
+    fn states_mut(&mut self) -> impl Iterator<Item = &mut TierState> {
+        [&mut self.base, &mut self.stored]
+            .into_iter()
+            .chain(&mut self.proposed)
     }
 
     /// Returns whether the committed state has all that this pipeline has begun.
@@ -113,24 +119,35 @@ impl UploadPipeline {
 
     /// Adds a data object that is about to be stored.
     pub(super) fn push(&mut self, row: ObjectRow) {
-        assert!(self.has_capacity() && row.start >= self.end());
-        let is_stored = false;
-        self.pending.push_back(PendingObject { row, is_stored });
+        assert!(
+            self.has_capacity(),
+            "the pending rows must fit into a state"
+        );
+        assert!(row.start >= self.end(), "objects never overlap");
+
+        self.pending.push_back(PendingObject {
+            row,
+            is_stored: false,
+        });
     }
 
     /// Records that the bucket has a data object. Ignores one that was abandoned.
     pub(super) fn mark_stored(&mut self, name: ObjectName) {
         for object in &mut self.pending {
-            object.is_stored |= object.row.name == name;
+            if object.row.name == name {
+                object.is_stored = true;
+            }
         }
         self.collect_stored();
     }
 
     /// Returns the stored rows that an index object should replace, unless one is under way.
     pub(super) fn rows_to_merge(&self) -> Option<&[ObjectRow]> {
-        self.stored
-            .rows_to_merge()
-            .filter(|_| self.merging.is_none())
+        if self.merging.is_some() {
+            return None;
+        }
+
+        self.stored.rows_to_merge()
     }
 
     /// Records that the index object of [`Self::rows_to_merge`] is about to be stored.
@@ -140,14 +157,13 @@ impl UploadPipeline {
 
     /// Records that the bucket has an index object. Ignores one that was abandoned.
     pub(super) fn finish_merge(&mut self, index: &IndexObject) {
-        if self
-            .merging
-            .take_if(|name| *name == index.row.name)
-            .is_some()
-        {
-            // A refused index object is an orphan, and its rows are merged again.
-            let _ = self.stored.replace_rows(index);
+        if self.merging != Some(index.row.name) {
+            return;
         }
+
+        self.merging = None;
+        // A refused index object is an orphan, and its rows are merged again.
+        let _ = self.stored.replace_rows(index);
     }
 
     /// Returns the state to propose, if there is a new one, and counts it as proposed.
@@ -158,14 +174,18 @@ impl UploadPipeline {
             && self.stored != self.base
             && self.stored.rows_to_merge().is_none()
             && self.stored.uploaded_end() >= local_start;
-        is_ready.then(|| self.proposed.insert(self.stored.clone()).clone())
+        if !is_ready {
+            return None;
+        }
+
+        self.proposed = Some(self.stored.clone());
+        Some(self.stored.clone())
     }
 
     /// Moves the leading stored objects into the stored state.
     fn collect_stored(&mut self) {
-        while let Some(object) = self.pending.front().filter(|object| object.is_stored) {
+        while let Some(object) = self.pending.pop_front_if(|object| object.is_stored) {
             self.stored.push_row(object.row).expect("pending rows fit");
-            self.pending.pop_front();
         }
     }
 }
