@@ -13,9 +13,8 @@ use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::PendingAck;
 use super::cx::{ReplicaContext, ReplicaEvent};
-use super::deletion::decode_compaction_bound;
+use super::log_start_entry::LogStartEntry;
 use super::replica::{PendingTrim, Replica};
-use super::restore::{TAIL_LOST_SENTINEL, is_tail_lost_entry};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};
 
@@ -112,7 +111,7 @@ impl Replica {
     /// Proposes the current local start again, because a rebuilt replica may have an earlier one.
     pub(crate) fn repropose_log_start(&self, cx: &mut ReplicaContext<'_>) {
         if self.accepts_appends() {
-            self.propose_log_start(self.partition.local_start(), cx);
+            self.propose_log_start(LogStartEntry::LocalStart(self.partition.local_start()), cx);
         }
     }
 
@@ -153,22 +152,7 @@ impl Replica {
             }
             EntryKind::Members => {}
             EntryKind::Control => self.apply_control_entry(entry, cx)?,
-            EntryKind::LogStart => {
-                let bytes: [u8; 8] =
-                    entry.data.as_ref().try_into().map_err(|_| {
-                        format!("the log start at index {} is malformed", entry.index)
-                    })?;
-                if is_tail_lost_entry(entry) && entry.index > self.checkpoint_index {
-                    self.partition.record_lost_tail(entry.base_offset);
-                    // The metadata is complete, because no replica starts before that.
-                    self.limit_forgotten_producers(ProducerId(cx.image.next_producer()));
-                }
-                let offset = Offset(i64::from_le_bytes(bytes));
-                match decode_compaction_bound(offset) {
-                    Some(bound) => self.maintenance.compaction_bound = bound,
-                    None => self.advance_local_start(offset, cx),
-                }
-            }
+            EntryKind::LogStart => self.apply_log_start_entry(entry, cx)?,
             EntryKind::Metadata => {
                 return Err(format!("metadata at index {} of a partition", entry.index));
             }
@@ -218,6 +202,35 @@ impl Replica {
         } else {
             self.partition.commit(&header, marker, now)
         }
+        Ok(())
+    }
+
+    /// Applies a committed [`LogStartEntry`].
+    fn apply_log_start_entry(
+        &mut self,
+        entry: &LogEntry,
+        cx: &mut ReplicaContext<'_>,
+    ) -> std::result::Result<(), String> {
+        let Some(decoded) = LogStartEntry::decode(&entry.data) else {
+            return Err(format!(
+                "the log start at index {} is malformed",
+                entry.index
+            ));
+        };
+
+        match decoded {
+            LogStartEntry::LocalStart(start) => self.advance_local_start(start, cx),
+            LogStartEntry::CompactionBound(bound) => self.maintenance.compaction_bound = bound,
+            LogStartEntry::TailLost => {
+                if entry.index > self.checkpoint_index {
+                    self.partition.record_lost_tail(entry.base_offset);
+                    // The metadata is complete, because no replica starts before that.
+                    self.limit_forgotten_producers(ProducerId(cx.image.next_producer()));
+                }
+                self.complete_trims(cx);
+            }
+        }
+
         Ok(())
     }
 
@@ -365,18 +378,10 @@ impl Replica {
         Ok(target.max(start))
     }
 
-    /// Proposes an entry which records that all replicas lost the log's tail. A later leader would
-    /// otherwise refuse producers that continue after the lost batches.
-    pub(super) fn propose_tail_lost(&self, cx: &mut ReplicaContext<'_>) {
-        self.propose_log_start(TAIL_LOST_SENTINEL, cx);
-    }
-
-    /// Proposes a `LogStart` entry. A positive `start` is the new local start, and must be
-    /// committed. Zero is [`TAIL_LOST_SENTINEL`], and a negative value is a
-    /// [`decode_compaction_bound`].
-    pub(super) fn propose_log_start(&self, start: Offset, cx: &mut ReplicaContext<'_>) {
+    /// Proposes a `LogStart` entry, which takes no offset.
+    pub(super) fn propose_log_start(&self, entry: LogStartEntry, cx: &mut ReplicaContext<'_>) {
         let offset = self.partition.next_offset();
-        let data = bytes::Bytes::copy_from_slice(&start.0.to_le_bytes());
+        let data = entry.encode();
         cx.propose(self.assignment.group, EntryKind::LogStart, offset, data);
     }
 

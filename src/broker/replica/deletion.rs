@@ -23,6 +23,7 @@ use corelog_consensus::ConsensusInput;
 use corelog_log::RetentionTimes;
 
 use super::cx::ReplicaContext;
+use super::log_start_entry::LogStartEntry;
 use super::replica::Replica;
 use super::tier_retention::TierDeletion;
 use super::write_times::RetentionCheckTime;
@@ -236,7 +237,7 @@ impl Replica {
         // The followers' segments end at other offsets, so the entry carries the whole permitted
         // range.
         if self.required_compaction_bound(permitted, cx) > committed_bound && self.may_propose() {
-            self.propose_log_start(Offset(-permitted.0), cx);
+            self.propose_log_start(LogStartEntry::CompactionBound(permitted), cx);
         }
         permitted
     }
@@ -267,12 +268,6 @@ impl Replica {
 
         !can_be_rebuilt || passes_hold
     }
-}
-
-/// Returns the leader's compaction bound, if the value of a `LogStart` entry encodes one. A bound
-/// is stored negated, to distinguish it from a log start offset.
-pub(super) fn decode_compaction_bound(value: Offset) -> Option<Offset> {
-    value.0.checked_neg().filter(|bound| *bound > 0).map(Offset)
 }
 
 #[cfg(test)]

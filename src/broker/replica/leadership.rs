@@ -5,6 +5,7 @@ use corelog_base::Offset;
 use corelog_consensus::RaftRole;
 
 use super::cx::{ReplicaContext, ReplicaEvent};
+use super::log_start_entry::LogStartEntry;
 use super::replica::{Replica, ReplicaHealth};
 use crate::Error;
 use crate::api::Leadership;
@@ -65,7 +66,7 @@ impl Replica {
         self.maintenance.clear_leader_state();
 
         if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
-            self.propose_tail_lost(cx);
+            self.propose_log_start(LogStartEntry::TailLost, cx);
         }
         self.try_offset_jump(cx);
 

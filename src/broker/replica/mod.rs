@@ -17,6 +17,7 @@ mod early_drop;
 mod in_doubt;
 mod leadership;
 mod log_start_delay;
+mod log_start_entry;
 mod mirror;
 mod mirror_facts;
 mod mirror_hold;

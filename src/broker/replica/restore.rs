@@ -2,8 +2,7 @@
 //! checkpoint and the journal.
 
 use corelog_base::{
-    EntryKind, LeaderEpoch, LogEntry, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term,
-    TimestampMs,
+    EntryKind, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
 };
 use corelog_log::{Checkpoint, LogPosition, RestoredGroup};
 use corelog_partition::{
@@ -11,6 +10,7 @@ use corelog_partition::{
 };
 use corelog_record::{BatchHeader, EndMarker};
 
+use super::log_start_entry::is_tail_lost_entry;
 use super::replica::Replica;
 use crate::api::Leadership;
 
@@ -66,15 +66,6 @@ impl Replica {
         self.maintenance.has_unrecorded_tail_loss = true;
         self.limit_forgotten_producers(next_id);
     }
-}
-
-/// The value of a `LogStart` entry which records that all replicas lost the log's tail. No deletion
-/// moves the start to 0, and older versions ignore it.
-pub(super) const TAIL_LOST_SENTINEL: Offset = Offset(0);
-
-/// Returns whether `entry` records that all replicas may have lost batches just before it.
-pub(super) fn is_tail_lost_entry(entry: &LogEntry) -> bool {
-    entry.kind == EntryKind::LogStart && entry.data[..] == TAIL_LOST_SENTINEL.0.to_le_bytes()
 }
 
 /// The guarantee about where a partition's acknowledged records are after a crash.

@@ -10,6 +10,7 @@ use corelog_partition::ControlSections;
 use corelog_tier::TierState;
 
 use super::cx::ReplicaContext;
+use super::log_start_entry::LogStartEntry;
 use super::replica::Replica;
 
 /// The entries about the two starts and the rows that a replica has proposed in its current
@@ -126,7 +127,7 @@ impl Replica {
 
         let proposals = &mut self.maintenance.start_proposals;
         proposals.local_start = proposals.local_start.max(start);
-        self.propose_log_start(start, cx);
+        self.propose_log_start(LogStartEntry::LocalStart(start), cx);
     }
 
     /// Returns the state that a ready leader will have once its proposals have committed.
