@@ -12,6 +12,10 @@ use crate::{Finding, assert_no_findings};
 /// The most re-exports that are followed. A chain is no longer than the directories are deep.
 const REEXPORT_DEPTH_MAX: usize = 8;
 
+/// The files that define a type which all subdirectories beside them extend with methods. The type
+/// holds the state of those subdirectories, so its imports from them are not counted.
+const SHARED_TYPE_FILES: [&str; 2] = ["src/broker/replica/replica.rs", "src/broker/replica/cx.rs"];
+
 /// The segments of a path to a module or item, starting at the root of its crate.
 type ModulePath = Vec<String>;
 
@@ -96,6 +100,8 @@ struct FileImports {
     module: ModulePath,
     /// Every path into the crate that the file names, made absolute.
     uses: Vec<ModulePath>,
+    /// Whether the file is one of [`SHARED_TYPE_FILES`].
+    defines_shared_type: bool,
 }
 
 impl CrateImports {
@@ -130,7 +136,12 @@ impl CrateImports {
                 }
             }
             let name = name.to_owned();
-            files.push(FileImports { name, module, uses });
+            files.push(FileImports {
+                name,
+                module,
+                uses,
+                defines_shared_type: SHARED_TYPE_FILES.contains(&source.path.as_str()),
+            });
         }
         Self { files, exports }
     }
@@ -167,6 +178,14 @@ impl CrateImports {
                 // The first segments in which the two paths differ name the two siblings.
                 let mut pairs = file.module.iter().zip(&used);
                 if let Some(depth) = pairs.position(|(importer, imported)| importer != imported) {
+                    let is_beside_file = depth + 1 == file.module.len();
+                    if file.defines_shared_type
+                        && is_beside_file
+                        && self.is_dir(&used[..depth], &used[depth])
+                    {
+                        continue;
+                    }
+
                     let graph = graphs.entry(used[..depth].to_vec()).or_default();
                     let edges = graph.entry(file.module[depth].clone()).or_default();
                     edges
@@ -281,4 +300,35 @@ fn cycles_are_found_through_every_kind_of_path() {
     );
     let nested = [("k/x/a.rs", "crate::k::y::b"), ("k/y/b.rs", "crate::k::x")];
     assert_eq!(dirs_in_cycles(&nested), ["a/k/x/", "a/k/y/"]);
+}
+
+#[test]
+fn only_a_shared_type_may_import_the_directories_that_extend_it() {
+    let count_dirs_in_cycles = |more_files: &[(&str, &str)]| {
+        let files = [
+            ("replica/replica.rs", "use super::{x::X, y::Y, other};"),
+            ("replica/x/a.rs", "crate::replica::replica::Replica"),
+            ("replica/y/a.rs", "crate::replica::{replica::Replica, x::X}"),
+        ];
+        let sources: Vec<SourceFile> = files
+            .iter()
+            .chain(more_files)
+            .map(|(path, text)| SourceFile::new(format!("src/broker/{path}"), (*text).into()))
+            .collect();
+        find_cycles(&sources, "src/broker/").len()
+    };
+
+    assert_eq!(count_dirs_in_cycles(&[]), 0);
+
+    let direct = [("replica/x/b.rs", "crate::replica::y::Y")];
+    assert_eq!(count_dirs_in_cycles(&direct), 2);
+
+    let through_other_file = [("replica/other.rs", "super::y::Y")];
+    assert_eq!(count_dirs_in_cycles(&through_other_file), 2);
+
+    let outside = [
+        ("replica/cx.rs", "crate::z::Z"),
+        ("z/a.rs", "crate::replica::cx"),
+    ];
+    assert_eq!(count_dirs_in_cycles(&outside), 2);
 }

@@ -3,6 +3,8 @@
 //! A node takes timestamps from the later of the two clocks, and measures ages by the earlier. So a
 //! jump in either direction makes nothing look older than it is.
 
+use std::time::Duration;
+
 use corelog_base::{Monotonic, TimestampMs};
 
 /// How long a jump of the wall clock must last before the steady time follows it. The jump must
@@ -64,6 +66,16 @@ pub(crate) struct ClusterTime {
     /// The time that a majority of the nodes' raw wall clocks has reached. `None` if no majority
     /// has responded.
     pub(crate) wall_lower_bound: Option<TimestampMs>,
+}
+
+/// The clock readings and the interval of one retention check.
+#[derive(Clone, Copy)]
+pub(crate) struct RetentionCheckTime {
+    pub(crate) now: Monotonic,
+    /// The time against which the age of records is measured.
+    pub(crate) wall: TimestampMs,
+    /// How long written records count as recent, so that retention by age skips them.
+    pub(crate) interval: Duration,
 }
 
 impl SteadyClock {
@@ -225,6 +237,12 @@ impl SteadyClock {
     }
 }
 
+/// Returns `now` minus `age`, but no time before the Unix epoch.
+pub(super) fn time_before(now: TimestampMs, age: Duration) -> TimestampMs {
+    let millis = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+    TimestampMs(now.0.saturating_sub(millis).max(0))
+}
+
 /// Converts an offset from the monotonic clock into the current timestamp.
 fn time_from_offset(now: Monotonic, offset_ms: i64) -> TimestampMs {
     TimestampMs(monotonic_ms(now).saturating_add(offset_ms))
@@ -242,8 +260,6 @@ fn monotonic_ms(now: Monotonic) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use corelog_base::Random;
 

@@ -6,63 +6,57 @@
 //!
 //! A leader is *ready* once the first entry of its term has committed. Only then are its high
 //! watermark and its producer state current.
+//!
+//! Each folder adds its methods to [`Replica`]. It imports only from the folders above it in this
+//! table, although one step may call the methods of any part.
+//!
+//! | part | job |
+//! |---|---|
+//! | `write/` | checks and proposes batches, applies committed entries, acknowledges producers |
+//! | `read/` | serves fetches and offset lookups, and notifies the fetches that wait |
+//! | `recovery/` | restores the state at startup, and continues safely after lost records |
+//! | `mirror/` | follows the mirror role, and keeps the records that the other cluster needs |
+//! | `tier/` | decides what is uploaded, and what leaves the disks and the bucket |
+//! | `maintenance/` | runs the periodic rounds, with retention and compaction |
+//!
+//! | file | job |
+//! |---|---|
+//! | `replica.rs` | defines [`Replica`], which holds the state of all parts |
+//! | `cx.rs`, `core_env.rs`, `clock.rs` | the context of a step, with the core's log and clocks |
+//! | `leadership.rs`, `transfer.rs` | elections, failures and leader transfers |
+//! | `condition.rs` | whether a replica is serving, recovering, corrupt, failed or being removed |
+//! | `log_start_entry.rs` | the encoding of local starts, lost tails and compaction bounds |
 
-mod append;
 mod clock;
-mod commit;
 pub(crate) mod condition;
-mod cx;
-mod deletion;
-mod early_drop;
-mod in_doubt;
-mod leadership;
-mod log_start_delay;
-mod log_start_entry;
-mod mirror;
-mod mirror_facts;
-mod mirror_hold;
-mod offset_jump;
-mod read;
-mod retention_reads;
-mod row_expiry;
-mod tier_retention;
-mod tier_state;
-#[cfg(test)]
-mod tier_test;
-mod transactional_offsets;
-mod transfer;
-// This module defines the type. The others implement its operations.
 pub(crate) mod core_env;
+mod cx;
+mod leadership;
+mod log_start_entry;
 mod maintenance;
-mod maintenance_schedule;
-mod mirror_role;
+mod mirror;
+mod read;
+mod recovery;
 #[allow(clippy::module_inception)]
 mod replica;
-mod restore;
-#[cfg(test)]
-mod restore_test;
 #[cfg(test)]
 mod rules_test;
 #[cfg(test)]
 mod testing;
-mod tier_progress;
-mod uncommitted;
-pub(crate) mod uploads;
-mod watches;
-#[cfg(test)]
-mod watches_test;
-mod write_times;
+mod tier;
+mod transfer;
+mod write;
 
-pub(crate) use append::{Appender, BatchAppend};
 pub(crate) use clock::{ClockCheckpoint, ClusterTime, SteadyClock};
 pub(crate) use cx::{ReadRange, ReplicaContext, ReplicaEnv, ReplicaEvent};
-pub(crate) use deletion::{DeletionPermit, DeletionPlan};
-pub(crate) use early_drop::EarlyDropObstacle;
-pub(crate) use log_start_delay::{LogStartBounds, LogStartDelay};
-pub(crate) use maintenance_schedule::MaintenanceSchedule;
+pub(crate) use maintenance::{
+    DeletionPermit, DeletionPlan, LogStartBounds, LogStartDelay, MaintenanceSchedule,
+};
 pub(crate) use read::{FetchWithAborted, LoadedSpillFiles, PartitionReadOptions, ReplicaReader};
+pub(crate) use recovery::{AckedDurability, RestoredPartition, checkpoint_after_lost_batches};
 pub(crate) use replica::{Replica, ReplicaAssignment, Replicas};
-pub(crate) use restore::{AckedDurability, RestoredPartition, checkpoint_after_lost_batches};
-pub(crate) use retention_reads::{RetentionReadOutcome, RetentionReadRequest};
-pub(crate) use tier_progress::{TierProgress, UploadObstacle};
-pub(crate) use uncommitted::COMMIT_WAIT_MAX;
+pub(crate) use tier::{
+    EarlyDropObstacle, RetentionReadOutcome, RetentionReadRequest, TierProgress, UploadObstacle,
+    uploads,
+};
+pub(crate) use write::{Appender, BatchAppend, COMMIT_WAIT_MAX};

@@ -4,14 +4,13 @@ use corelog_base::{GroupId, GroupTableKey, IdMap, LogIndex, NodeId, Offset};
 use corelog_cluster::TopicSettings;
 use corelog_partition::Partition;
 
-use super::append::PendingBatches;
 use super::cx::ReplicaContext;
 use super::maintenance::MaintenanceState;
 use super::mirror::MirrorSession;
-use super::restore::RestoredPartition;
-use super::tier_progress::TierProgress;
-use super::uploads::LeaderUploads;
-use super::watches::PartitionWatches;
+use super::read::PartitionWatches;
+use super::recovery::RestoredPartition;
+use super::tier::{LeaderUploads, TierProgress};
+use super::write::PendingBatches;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, Result};

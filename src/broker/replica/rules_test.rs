@@ -12,9 +12,9 @@ use corelog_log::ErrorKind;
 use corelog_partition::{AbortedTransaction, AppendOrigin, MarkerEpochRule, Partition};
 use corelog_record::{BatchHeader, EndMarker};
 
+use super::clock::RetentionCheckTime;
 use super::maintenance::MaintenanceRound;
 use super::testing::{NODE, NOW, ReplicaHarness, batch, transactional};
-use super::write_times::RetentionCheckTime;
 use super::{
     Appender, BatchAppend, PartitionReadOptions, Replica, ReplicaContext, ReplicaEvent,
     ReplicaReader, RestoredPartition,
