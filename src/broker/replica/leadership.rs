@@ -33,7 +33,7 @@ impl Replica {
             }
         } else {
             self.partition.become_follower();
-            self.maintenance.clear_leader_state();
+            self.tiering.end_previous_leadership();
             // Another leader either detects the lost tail itself, or has lost nothing.
             if leadership.leader.is_some() {
                 self.maintenance.has_unrecorded_tail_loss = false;
@@ -62,8 +62,8 @@ impl Replica {
     /// high watermark current.
     pub(crate) fn handle_leader_ready(&mut self, cx: &mut ReplicaContext<'_>) {
         self.partition.mark_ready();
-        self.mirror_session = None;
-        self.maintenance.clear_leader_state();
+        self.mirroring.end_previous_leadership();
+        self.tiering.end_previous_leadership();
 
         if std::mem::take(&mut self.maintenance.has_unrecorded_tail_loss) {
             self.propose_log_start(LogStartEntry::TailLost, cx);

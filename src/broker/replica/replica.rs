@@ -6,10 +6,10 @@ use corelog_partition::Partition;
 
 use super::cx::ReplicaContext;
 use super::maintenance::MaintenanceState;
-use super::mirror::MirrorSession;
+use super::mirror::ReplicaMirroring;
 use super::read::PartitionWatches;
 use super::recovery::RestoredPartition;
-use super::tier::{LeaderUploads, TierProgress};
+use super::tier::ReplicaTiering;
 use super::write::PendingBatches;
 use crate::api::{Leadership, PartitionKey, ReplicaTraffic};
 use crate::step::open_requests::RequestItemId;
@@ -69,13 +69,9 @@ pub(crate) struct Replica {
     pub(super) is_transferring: bool,
     /// The instance number of the coordinator that this partition hosts, if any.
     pub(super) coordinator_instance: Option<u64>,
-    /// The state that a mirror process has reported to this leader.
-    pub(super) mirror_session: Option<Box<MirrorSession>>,
+    pub(super) mirroring: ReplicaMirroring,
+    pub(super) tiering: ReplicaTiering,
     pub(crate) maintenance: MaintenanceState,
-    /// The status of the uploads, once this replica has led a tiered partition.
-    pub(super) tier_progress: Option<Box<TierProgress>>,
-    /// The uploads and deletions of a tiered partition's leader.
-    pub(super) uploads: Option<Box<LeaderUploads>>,
     /// The counters of batches, records and bytes, for metrics.
     pub(crate) traffic: ReplicaTraffic,
     /// The offset after the last committed batch with records, ignoring transaction markers. `None`
@@ -126,10 +122,9 @@ impl Replica {
             committed_bytes: 0,
             is_transferring: false,
             coordinator_instance: None,
-            mirror_session: None,
+            mirroring: ReplicaMirroring::default(),
+            tiering: ReplicaTiering::default(),
             maintenance,
-            tier_progress: None,
-            uploads: None,
             traffic: ReplicaTraffic::default(),
             records_end: None,
         }

@@ -16,7 +16,6 @@ use super::log_start_delay::{CompactionDelay, LogStartDelay};
 use super::write_times::WriteTimes;
 use crate::replica::clock::RetentionCheckTime;
 use crate::replica::recovery::DoubtResolution;
-use crate::replica::tier::{EarlyDrops, StartProposals, TierRetention};
 use crate::replica::write::{Appender, BatchAppend};
 use crate::replica::{Replica, ReplicaContext};
 use crate::step::job::{Job, SpillAbortedJob};
@@ -51,13 +50,6 @@ pub(crate) struct MaintenanceState {
     pub(super) compaction_delay: CompactionDelay,
     /// Whether all replicas have lost the log's tail, and no entry records that yet.
     pub(in crate::replica) has_unrecorded_tail_loss: bool,
-    /// The end of the committed filler batches from offset 0 on. The log has never had a record
-    /// below it. This outlasts elections, as a mirror's pending trim does, but not a restart.
-    pub(in crate::replica) leading_fillers_end: Offset,
-    pub(in crate::replica) start_proposals: StartProposals,
-    /// The progress of retention, while this replica leads a tiered partition.
-    pub(in crate::replica) tier_retention: Option<Box<TierRetention>>,
-    pub(in crate::replica) early_drops: Option<Box<EarlyDrops>>,
     /// Set once this replica has led with a transaction in doubt.
     pub(in crate::replica) doubts: Option<Box<DoubtResolution>>,
 }
@@ -68,13 +60,6 @@ impl MaintenanceState {
             lost_aborts,
             ..Self::default()
         }
-    }
-
-    /// Discards what is valid for only one leadership. Its proposals may never commit, and another
-    /// leader may change the rows.
-    pub(in crate::replica) fn clear_leader_state(&mut self) {
-        self.start_proposals = StartProposals::default();
-        self.tier_retention = None;
     }
 
     /// Returns the range that spans all known corrupt offsets at or above `log_start`.

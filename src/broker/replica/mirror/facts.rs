@@ -153,23 +153,20 @@ impl Replica {
             return None;
         }
 
-        self.mirror_session.as_ref()?.facts.as_ref()
+        self.mirroring.facts()
     }
 
     /// Returns a ready leader's tracker of mirror facts, and creates it from the stored facts if
     /// needed.
     pub(super) fn facts_tracker_mut(&mut self, now: Monotonic) -> &mut MirrorFactsTracker {
-        self.mirror_session
-            .get_or_insert_default()
-            .facts
-            .get_or_insert_with(|| MirrorFactsTracker {
-                latest: *self.partition.mirror_facts(),
-                progress_at: now,
-                is_reverse_end_reported: false,
-                caught_up_store_interval: CAUGHT_UP_STORE_INTERVAL_DEFAULT,
-                proposed_at: now,
-                awaits_commit: false,
-            })
+        self.mirroring.facts_or_insert_with(|| MirrorFactsTracker {
+            latest: *self.partition.mirror_facts(),
+            progress_at: now,
+            is_reverse_end_reported: false,
+            caught_up_store_interval: CAUGHT_UP_STORE_INTERVAL_DEFAULT,
+            proposed_at: now,
+            awaits_commit: false,
+        })
     }
 
     /// Returns the mirror facts in the leader's memory, or else those stored in the log.

@@ -152,7 +152,7 @@ impl Replica {
             from,
             state: self.hold_state(from, retention_start, now, cx),
         });
-        self.mirror_session.get_or_insert_default().hold = hold;
+        self.mirroring.set_hold(hold);
         self.store_facts_if_due(cx);
     }
 

@@ -45,9 +45,7 @@ impl Replica {
     /// Continues a change of mirror role after a role entry or a promotion's abort marker has
     /// committed, and resumes the waiting requests.
     pub(in crate::replica) fn handle_role_commit(&mut self, cx: &mut ReplicaContext<'_>) {
-        if let Some(session) = &mut self.mirror_session {
-            session.clear_report();
-        }
+        self.mirroring.clear_report();
 
         // Advance before the held batches are retried, so that they don't meet an outdated role.
         // Advance again afterwards, because no abort marker is written while batches are held.

@@ -9,9 +9,17 @@ use crate::api::{MirrorHolder, MirrorLogRange, MirrorPart};
 use crate::replica::{Replica, ReplicaContext, ReplicaEnv};
 use crate::{Error, MirrorRefusal, Result};
 
+/// A replica's state for mirroring that is not replicated. The committed role and facts are in the
+/// partition.
+#[derive(Default)]
+pub(in crate::replica) struct ReplicaMirroring {
+    /// `None` until this replica leads a partition that takes part in mirroring.
+    session: Option<Box<MirrorSession>>,
+}
+
 /// A partition leader's in-memory state about the process that mirrors the partition.
 #[derive(Default)]
-pub(in crate::replica) struct MirrorSession {
+struct MirrorSession {
     /// The mirror process that has claimed the partition, and the time of its last request.
     holder: Option<(MirrorHolder, Monotonic)>,
     /// The last status report of the mirror process, and when it arrived.
@@ -19,30 +27,67 @@ pub(in crate::replica) struct MirrorSession {
     /// The opaque status details that the mirror process last sent, and when they arrived.
     detail: Option<(Bytes, Monotonic)>,
     /// The mirror facts of the current role, which may be newer than those in the log.
-    pub(super) facts: Option<MirrorFactsTracker>,
+    facts: Option<MirrorFactsTracker>,
     /// The records that are kept for the other cluster, as of the last round of maintenance.
-    pub(super) hold: Option<MirrorHold>,
+    hold: Option<MirrorHold>,
 }
 
-impl MirrorSession {
-    /// Discards the last report, which is valid for only one mirror role.
-    pub(super) fn clear_report(&mut self) {
-        self.report = None;
+impl ReplicaMirroring {
+    /// Discards the session of the previous leadership, if there was one. Another leader may have
+    /// admitted another holder since, and stored newer facts.
+    pub(in crate::replica) fn end_previous_leadership(&mut self) {
+        self.session = None;
     }
 
     /// Updates the session for a committed control entry. A new role starts from the facts in its
     /// entry.
     pub(in crate::replica) fn handle_control_commit(&mut self, sections: &ControlSections) {
+        let Some(session) = &mut self.session else {
+            return;
+        };
+
         if sections.role.is_some() {
-            self.facts = None;
-            self.hold = None;
-        } else if let Some(tracker) = &mut self.facts
+            session.facts = None;
+            session.hold = None;
+        } else if let Some(tracker) = &mut session.facts
             && sections.facts.is_some()
         {
             tracker.record_commit();
         }
     }
 
+    /// Discards the last report, which is valid for only one mirror role.
+    pub(super) fn clear_report(&mut self) {
+        if let Some(session) = &mut self.session {
+            session.report = None;
+        }
+    }
+
+    /// Records the hold that a round of maintenance has found, for the status.
+    pub(super) fn set_hold(&mut self, hold: Option<MirrorHold>) {
+        self.session_mut().hold = hold;
+    }
+
+    /// Returns the tracker of the current role's facts, if there is one.
+    pub(super) fn facts(&self) -> Option<&MirrorFactsTracker> {
+        self.session.as_ref()?.facts.as_ref()
+    }
+
+    /// Returns the tracker of the current role's facts, and creates it if needed.
+    pub(super) fn facts_or_insert_with(
+        &mut self,
+        create: impl FnOnce() -> MirrorFactsTracker,
+    ) -> &mut MirrorFactsTracker {
+        self.session_mut().facts.get_or_insert_with(create)
+    }
+
+    /// Returns the session, and begins it if needed.
+    fn session_mut(&mut self) -> &mut MirrorSession {
+        self.session.get_or_insert_default()
+    }
+}
+
+impl MirrorSession {
     /// Makes `holder` the only process that may mirror this partition, or renews its claim.
     ///
     /// # Errors
@@ -100,7 +145,7 @@ impl Replica {
             return Err(Error::Mirror(MirrorRefusal::SourceMismatch));
         }
 
-        let session = self.mirror_session.get_or_insert_default();
+        let session = self.mirroring.session_mut();
         let now = cx.env.now();
         // The id 0 claims no partition.
         if holder.id != 0 {
@@ -119,7 +164,7 @@ impl Replica {
             // A new process has yet to read the stored count.
             let stored_count = self.latest_mirror_facts().skipped_offsets;
             report.skipped_offsets = report.skipped_offsets.max(stored_count);
-            self.mirror_session.get_or_insert_default().report = Some((report, now));
+            self.mirroring.session_mut().report = Some((report, now));
         }
 
         // Each batch is checked again when it is appended. But if the first one is at the wrong
@@ -144,7 +189,7 @@ impl Replica {
         let now = env.now();
         let wall = env.wall();
         let role_state = self.partition.role();
-        let session = self.mirror_session.as_deref();
+        let session = self.mirroring.session.as_deref();
         let report = session.and_then(|session| session.report.clone());
         let detail = session.and_then(|session| session.detail.clone());
 

@@ -15,7 +15,7 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// The requests of low disks that a leader has received.
 #[derive(Default)]
-pub(in crate::replica) struct EarlyDrops {
+pub(super) struct EarlyDrops {
     /// The recent request that reaches furthest.
     pending: Option<DropRequest>,
     /// The last request for which records were dropped.
@@ -71,7 +71,7 @@ impl Replica {
             return;
         }
 
-        self.maintenance.early_drops.get_or_insert_default().pending = Some(DropRequest {
+        self.tiering.early_drops.get_or_insert_default().pending = Some(DropRequest {
             node,
             end,
             received_at: now,
@@ -85,7 +85,7 @@ impl Replica {
 
     /// Returns the node for whose disk this replica has dropped records in the last hour, if any.
     pub(crate) fn recent_early_drop(&self, now: Monotonic) -> Option<NodeId> {
-        let granted = self.maintenance.early_drops.as_ref()?.granted?;
+        let granted = self.tiering.early_drops.as_ref()?.granted?;
         if now.since(granted.received_at) >= REPORT_AGE_MAX {
             return None;
         }
@@ -105,13 +105,13 @@ impl Replica {
 
     /// Records for health that the pending request has moved the local start.
     pub(super) fn record_early_drop(&mut self) {
-        if let Some(drops) = &mut self.maintenance.early_drops {
+        if let Some(drops) = &mut self.tiering.early_drops {
             drops.granted = drops.pending;
         }
     }
 
     fn pending_early_drop(&self, now: Monotonic) -> Option<DropRequest> {
-        let pending = self.maintenance.early_drops.as_ref()?.pending;
+        let pending = self.tiering.early_drops.as_ref()?.pending;
         pending.filter(|request| now.since(request.received_at) < REQUEST_AGE_MAX)
     }
 }

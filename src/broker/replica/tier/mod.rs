@@ -1,7 +1,8 @@
 //! A replica's part in tiered storage: which records its leader uploads, and which ones leave the
 //! disks and the bucket.
 //!
-//! This part only decides. The tasks in `core/tier` send the requests to the bucket.
+//! [`ReplicaTiering`] owns the state. This part only decides: the tasks in `core/tier` send the
+//! requests to the bucket.
 
 mod early_drop;
 mod progress;
@@ -11,12 +12,11 @@ mod retention_reads;
 #[cfg(test)]
 pub(super) mod retention_test;
 mod row_expiry;
+mod tiering;
 pub(crate) mod uploads;
 
 pub(crate) use early_drop::EarlyDropObstacle;
-pub(super) use early_drop::EarlyDrops;
 pub(crate) use progress::{TierProgress, UploadObstacle};
-pub(super) use proposals::StartProposals;
-pub(super) use retention::{TierDeletion, TierRetention};
+pub(super) use retention::TierDeletion;
 pub(crate) use retention_reads::{RetentionReadOutcome, RetentionReadRequest};
-pub(super) use uploads::LeaderUploads;
+pub(super) use tiering::ReplicaTiering;

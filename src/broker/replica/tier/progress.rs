@@ -135,7 +135,7 @@ impl Replica {
     /// Returns the status of the uploads, if this replica leads a tiered partition.
     pub(crate) fn tier_progress(&self) -> Option<&TierProgress> {
         self.partition.leading_epoch()?;
-        self.tier_progress.as_deref()
+        self.tiering.progress.as_deref()
     }
 
     /// Returns the losses that this replica has found as leader, and those in its tier state.

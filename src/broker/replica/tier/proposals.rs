@@ -15,7 +15,7 @@ use crate::replica::{Replica, ReplicaContext};
 /// The entries about the two starts and the rows that a replica has proposed in its current
 /// leadership.
 #[derive(Default)]
-pub(in crate::replica) struct StartProposals {
+pub(super) struct StartProposals {
     /// The highest local start in a `LogStart` entry.
     local_start: Offset,
     /// Whether any entry has had the tier state.
@@ -33,7 +33,7 @@ struct UncommittedStates {
 
 impl StartProposals {
     /// Records that the oldest proposed state has committed.
-    pub(in crate::replica) fn record_state_commit(&mut self) {
+    pub(super) fn record_state_commit(&mut self) {
         let Some(states) = &mut self.uncommitted else {
             return;
         };
@@ -50,7 +50,7 @@ impl Replica {
     /// Returns whether this replica leads a tiered partition, and may propose a state that builds
     /// on the committed one.
     pub(crate) fn may_propose_tier_state(&self) -> bool {
-        let uncommitted = self.maintenance.start_proposals.uncommitted.as_ref();
+        let uncommitted = self.tiering.proposals.uncommitted.as_ref();
         self.may_propose()
             && self.partition.tier_state().is_some()
             && uncommitted.is_none_or(|states| states.commits_until_rows == 0)
@@ -99,7 +99,7 @@ impl Replica {
         state.advance_topic_start(start);
         // An empty mirror skips to its source's start. If a recovery has emptied it, the objects at
         // the skipped offsets may be the only copy of their records.
-        state.advance_origin(self.maintenance.leading_fillers_end);
+        state.advance_origin(self.tiering.leading_fillers_end);
 
         if state.origin() > latest.origin() {
             self.propose_tier_state(state, cx);
@@ -126,20 +126,20 @@ impl Replica {
         // A snapshot has the rows of later entries, and a recovery may lose those entries.
         // Followers that have replayed this log then lack the rows, and need them before they drop
         // the records.
-        if !self.maintenance.start_proposals.has_proposed_state
+        if !self.tiering.proposals.has_proposed_state
             && let Some(state) = self.latest_tier_state().cloned()
         {
             self.propose_tier_entry(state, cx);
         }
 
-        let proposals = &mut self.maintenance.start_proposals;
+        let proposals = &mut self.tiering.proposals;
         proposals.local_start = proposals.local_start.max(start);
         self.propose_log_start(LogStartEntry::LocalStart(start), cx);
     }
 
     /// Returns the state that a ready leader will have once its proposals have committed.
     pub(super) fn latest_tier_state(&self) -> Option<&TierState> {
-        match &self.maintenance.start_proposals.uncommitted {
+        match &self.tiering.proposals.uncommitted {
             Some(states) => Some(&states.latest),
             None => self.partition.tier_state(),
         }
@@ -147,7 +147,7 @@ impl Replica {
 
     /// Returns the local start that a ready leader will have once its proposals have committed.
     pub(super) fn latest_local_start(&self) -> Offset {
-        let proposed = self.maintenance.start_proposals.local_start;
+        let proposed = self.tiering.proposals.local_start;
         let start = self.partition.local_start().max(proposed);
         match self.latest_tier_state() {
             Some(state) => start.max(state.topic_start()),
@@ -177,9 +177,9 @@ impl Replica {
             ..ControlSections::default()
         };
         self.propose_control(&sections, cx);
-        self.maintenance.start_proposals.has_proposed_state = true;
+        self.tiering.proposals.has_proposed_state = true;
 
-        let uncommitted = &mut self.maintenance.start_proposals.uncommitted;
+        let uncommitted = &mut self.tiering.proposals.uncommitted;
         let (earlier_count, commits_until_rows) = match uncommitted.take() {
             Some(earlier) => (earlier.count, earlier.commits_until_rows),
             None => (0, 0),

@@ -22,7 +22,7 @@ const IDLE_MOVES_MAX: u32 = 256;
 
 /// The state that the leader of a tiered partition keeps between rounds of retention.
 #[derive(Default)]
-pub(in crate::replica) struct TierRetention {
+pub(super) struct TierRetention {
     /// The end of the records that should leave the disks, whether or not they are uploaded.
     demand: Option<Offset>,
     /// The part of `demand` that the local limits alone call for.
@@ -45,7 +45,7 @@ impl Replica {
     /// Returns the end of the records that local retention would drop, if some of them still need
     /// an upload.
     pub(crate) fn local_retention_demand(&self) -> Option<Offset> {
-        let demand = self.maintenance.tier_retention.as_ref()?.demand?;
+        let demand = self.tiering.retention.as_ref()?.demand?;
         let uploaded_end = self.partition.tier_state()?.uploaded_end();
 
         if demand > uploaded_end {
@@ -124,7 +124,7 @@ impl Replica {
             bytes_kept: bytes.map(|bytes| bytes.saturating_sub(segments.bytes_after_uploaded)),
         };
 
-        let retention = self.maintenance.tier_retention.get_or_insert_default();
+        let retention = self.tiering.retention.get_or_insert_default();
         let rows = expire_rows(state, retention.reads.indexes(), limits);
         retention.reads.request_index(rows.unread_index);
         let start = segments.oversize_end.max(Some(rows.end));
@@ -146,7 +146,7 @@ impl Replica {
         start: Offset,
         cx: &ReplicaContext<'_>,
     ) -> bool {
-        let retention = self.maintenance.tier_retention.as_ref();
+        let retention = self.tiering.retention.as_ref();
         let last_move = retention.and_then(|retention| retention.last_topic_start_move);
         let (Some((moved_at, uploaded_end)), Some(state)) =
             (last_move, self.partition.tier_state())
@@ -170,7 +170,7 @@ impl Replica {
 
     /// Records for [`Self::is_topic_start_due`] that retention has proposed a topic start.
     pub(in crate::replica) fn record_topic_start_move(&mut self, cx: &ReplicaContext<'_>) {
-        if let Some(retention) = &mut self.maintenance.tier_retention
+        if let Some(retention) = &mut self.tiering.retention
             && let Some(state) = self.partition.tier_state()
         {
             retention.last_topic_start_move = Some((cx.env.now(), state.uploaded_end()));
@@ -218,7 +218,7 @@ impl Replica {
 
     /// Proposes the local start `start`, and records whether that is ahead of the local limits.
     fn drop_local_records(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
-        let retention = self.maintenance.tier_retention.get_or_insert_default();
+        let retention = self.tiering.retention.get_or_insert_default();
         if retention.limits_end < Some(start) {
             self.record_early_drop();
         }
@@ -256,7 +256,7 @@ impl Replica {
             }
         }
 
-        let retention = self.maintenance.tier_retention.get_or_insert_default();
+        let retention = self.tiering.retention.get_or_insert_default();
         retention.limits_end = limits_end;
         retention.demand = limits_end.max(early_end);
         retention
@@ -310,7 +310,7 @@ impl Replica {
             Some(mut state) if start == self.latest_local_start() => {
                 state.drop_all_rows(start);
                 self.propose_tier_state(state, cx);
-                let retention = self.maintenance.tier_retention.get_or_insert_default();
+                let retention = self.tiering.retention.get_or_insert_default();
                 retention.reads.discard_verification();
             }
             _ => self.propose_topic_start(start, cx),

@@ -125,7 +125,7 @@ impl RetentionReads {
 impl Replica {
     /// Returns whether [`Self::begin_retention_reads`] would return a request.
     pub(crate) fn needs_retention_reads(&self, now: Monotonic) -> bool {
-        let Some(retention) = &self.maintenance.tier_retention else {
+        let Some(retention) = &self.tiering.retention else {
             return false;
         };
 
@@ -150,7 +150,7 @@ impl Replica {
         let start = self.latest_local_start();
         let state = self.latest_tier_state()?.clone();
 
-        let reads = &mut self.maintenance.tier_retention.as_mut()?.reads;
+        let reads = &mut self.tiering.retention.as_mut()?.reads;
         let footers_end = reads.due_footers(now);
         if footers_end.is_some() {
             reads.footers = FooterCheck::Running;
@@ -176,7 +176,7 @@ impl Replica {
         if self.partition.leading_epoch() != Some(epoch) {
             return;
         }
-        let Some(retention) = &mut self.maintenance.tier_retention else {
+        let Some(retention) = &mut self.tiering.retention else {
             return;
         };
 
@@ -220,7 +220,7 @@ impl Replica {
         lost: &corelog_tier::LostRange,
         cx: &mut ReplicaContext<'_>,
     ) {
-        if let Some(retention) = &mut self.maintenance.tier_retention {
+        if let Some(retention) = &mut self.tiering.retention {
             retention.reads.discard_verification();
         }
         self.cut_for_new_upload(Some(lost.offsets.start), &lost.error, cx);

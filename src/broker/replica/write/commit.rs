@@ -192,8 +192,8 @@ impl Replica {
 
         if marker.is_none() && header.record_count > 0 {
             self.records_end = Some(entry.next_offset);
-        } else if header.is_filler() && header.base_offset == self.maintenance.leading_fillers_end {
-            self.maintenance.leading_fillers_end = header.next_offset();
+        } else if header.is_filler() {
+            self.tiering.handle_filler_commit(&header);
         }
 
         // The restored producer state already includes the batches up to its checkpoint.
@@ -252,11 +252,9 @@ impl Replica {
         if entry.index > self.checkpoint_index {
             self.partition.commit_control(&sections);
         }
-        if let Some(session) = &mut self.mirror_session {
-            session.handle_control_commit(&sections);
-        }
+        self.mirroring.handle_control_commit(&sections);
         if let Some(state) = &sections.tier {
-            self.maintenance.start_proposals.record_state_commit();
+            self.tiering.handle_state_commit();
             self.advance_local_start(state.topic_start(), cx);
         }
 

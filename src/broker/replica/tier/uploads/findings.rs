@@ -148,7 +148,7 @@ impl UploadingLeader<'_, '_> {
 
         let local = self.replica.partition.local_start()..self.state().uploaded_end();
         let uploaded = self.state().topic_start()..local.end.max(local.start);
-        let progress = self.replica.tier_progress.get_or_insert_default();
+        let progress = self.replica.tiering.progress.get_or_insert_default();
         progress.losses = losses_within(&progress.losses, &uploaded);
         if std::mem::take(&mut progress.has_unaudited_loss) {
             // The audit finds the loss's extent, and may rebuild an index.

@@ -111,19 +111,19 @@ impl Replica {
         } else {
             None
         };
-        if let Some(uploads) = &self.uploads
+        if let Some(uploads) = &self.tiering.uploads
             && Some(uploads.epoch) != epoch
         {
-            self.uploads = None;
-            self.tier_progress = None;
+            self.tiering.end_uploads();
         }
         let epoch = epoch?;
 
         // The uploads leave the replica during the step, so that the step can borrow both.
-        let mut uploads = match self.uploads.take() {
+        let mut uploads = match self.tiering.uploads.take() {
             Some(uploads) => uploads,
             None => {
-                self.tier_progress = Some(Box::new(TierProgress::new(self.committed_tier_state())));
+                self.tiering.progress =
+                    Some(Box::new(TierProgress::new(self.committed_tier_state())));
                 let inherited_end = partition.high_watermark();
                 Box::new(LeaderUploads::new(epoch, inherited_end, rt, options))
             }
@@ -141,7 +141,7 @@ impl Replica {
         leader.follow_partition();
         let output = step(&mut leader);
 
-        self.uploads = Some(uploads);
+        self.tiering.uploads = Some(uploads);
         Some(output)
     }
 
@@ -353,7 +353,7 @@ impl UploadingLeader<'_, '_> {
     }
 
     pub(super) fn progress_mut(&mut self) -> &mut TierProgress {
-        self.replica.tier_progress.get_or_insert_default()
+        self.replica.tiering.progress.get_or_insert_default()
     }
 
     /// Adapts to the records, the tier state and the settings that have committed since the last
@@ -486,7 +486,7 @@ impl UploadingLeader<'_, '_> {
         let (waiting_bytes, waiting_for) = self.measure_backlog();
         let obstacle = self.find_obstacle();
 
-        let progress = self.replica.tier_progress.get_or_insert_default();
+        let progress = self.replica.tiering.progress.get_or_insert_default();
         progress.waiting_bytes = waiting_bytes;
         progress.waiting_for = waiting_for;
         progress.set_obstacle(obstacle, self.now);
