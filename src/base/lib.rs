@@ -14,6 +14,7 @@ mod group_table;
 mod id;
 mod id_map;
 mod incarnation;
+mod log_start_entry;
 mod mirror;
 mod mirror_cause;
 mod mirror_hold;
@@ -42,6 +43,7 @@ pub use id::{
 pub use id_map::id_map_lookups;
 pub use id_map::{IdHasher, IdMap};
 pub use incarnation::{is_later_incarnation, next_incarnation};
+pub use log_start_entry::LogStartEntry;
 pub use mirror::{
     LastCaughtUp, MirrorPartitionStatus, MirrorProgress, MirrorReport, MirrorRole, MirrorTarget,
     MirroringState,

@@ -1,11 +1,10 @@
 //! Handles elections, the loss of leadership and failures, and completes the requests that they
 //! affect.
 
-use corelog_base::Offset;
+use corelog_base::{LogStartEntry, Offset};
 use corelog_consensus::RaftRole;
 
 use super::cx::{ReplicaContext, ReplicaEvent};
-use super::log_start_entry::LogStartEntry;
 use super::replica::{Replica, ReplicaHealth};
 use crate::Error;
 use crate::api::Leadership;

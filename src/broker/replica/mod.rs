@@ -25,14 +25,12 @@
 //! | `cx.rs`, `core_env.rs`, `clock.rs` | the context of a step, with the core's log and clocks |
 //! | `leadership.rs`, `transfer.rs` | elections, failures and leader transfers |
 //! | `condition.rs` | whether a replica is serving, recovering, corrupt, failed or being removed |
-//! | `log_start_entry.rs` | the encoding of local starts, lost tails and compaction bounds |
 
 mod clock;
 pub(crate) mod condition;
 pub(crate) mod core_env;
 mod cx;
 mod leadership;
-mod log_start_entry;
 mod maintenance;
 mod mirror;
 mod read;

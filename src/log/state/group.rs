@@ -6,8 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use corelog_base::{
-    EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart, Offset, PartitionIndex, Term,
-    TimestampMs, TopicId,
+    EntryKind, GroupId, HardState, LogEntry, LogIndex, LogStart, LogStartEntry, Offset,
+    PartitionIndex, Term, TimestampMs, TopicId,
 };
 
 use super::bulk::BulkState;
@@ -135,21 +135,24 @@ pub(crate) fn newest_members<'a>(
 
 /// Returns the highest offset in the `LogStart` entries, or 0 if there is none.
 pub(crate) fn highest_log_start<'a>(entries: impl Iterator<Item = &'a LogEntry>) -> Offset {
-    Offset(log_start_values(entries).fold(0, i64::max))
+    let mut highest = Offset(0);
+    for entry in entries {
+        if let Some(LogStartEntry::LocalStart(start)) = LogStartEntry::of(entry) {
+            highest = highest.max(start);
+        }
+    }
+    highest
 }
 
-/// Returns the highest offset below which these entries permit compaction, or 0. Such a bound is
-/// encoded as a negative log start.
+/// Returns the highest offset below which these entries permit compaction, or 0.
 pub(crate) fn highest_compaction_bound<'a>(entries: impl Iterator<Item = &'a LogEntry>) -> Offset {
-    let bounds = log_start_values(entries).filter_map(i64::checked_neg);
-    Offset(bounds.fold(0, i64::max))
-}
-
-/// Returns the raw value of each `LogStart` entry.
-fn log_start_values<'a>(entries: impl Iterator<Item = &'a LogEntry>) -> impl Iterator<Item = i64> {
-    let starts = entries.filter(|entry| entry.kind == EntryKind::LogStart);
-    let number = |entry: &LogEntry| entry.data.as_ref().try_into().ok();
-    starts.filter_map(number).map(i64::from_le_bytes)
+    let mut highest = Offset(0);
+    for entry in entries {
+        if let Some(LogStartEntry::CompactionBound(bound)) = LogStartEntry::of(entry) {
+            highest = highest.max(bound);
+        }
+    }
+    highest
 }
 
 /// Returns the memory that an entry is charged against the budgets.

@@ -17,13 +17,12 @@
 
 use std::time::Duration;
 
-use corelog_base::{LogIndex, Offset, TimestampMs};
+use corelog_base::{LogIndex, LogStartEntry, Offset, TimestampMs};
 use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::ConsensusInput;
 use corelog_log::RetentionTimes;
 
 use crate::replica::clock::RetentionCheckTime;
-use crate::replica::log_start_entry::LogStartEntry;
 use crate::replica::tier::TierDeletion;
 use crate::replica::{Replica, ReplicaContext};
 

@@ -2,7 +2,8 @@
 //! checkpoint and the journal.
 
 use corelog_base::{
-    EntryKind, LeaderEpoch, LogIndex, NodeId, Offset, ProducerEpoch, ProducerId, Term, TimestampMs,
+    EntryKind, LeaderEpoch, LogIndex, LogStartEntry, NodeId, Offset, ProducerEpoch, ProducerId,
+    Term, TimestampMs,
 };
 use corelog_log::{Checkpoint, LogPosition, RestoredGroup};
 use corelog_partition::{
@@ -12,7 +13,6 @@ use corelog_record::{BatchHeader, EndMarker};
 
 use crate::api::Leadership;
 use crate::replica::Replica;
-use crate::replica::log_start_entry::is_tail_lost_entry;
 
 impl Replica {
     /// Makes a partition's only replica, which is corrupt, a read-only leader without consensus. It
@@ -169,7 +169,9 @@ impl RestoredPartition {
         let is_new =
             |index| index > checkpoint_index && (index <= committed || index < log.start.index);
         let mut new_entries = log.entries.iter().rev().filter(|entry| is_new(entry.index));
-        if let Some(entry) = new_entries.find(|entry| is_tail_lost_entry(entry)) {
+        if let Some(entry) =
+            new_entries.find(|entry| LogStartEntry::of(entry) == Some(LogStartEntry::TailLost))
+        {
             restored.partition.record_lost_tail(entry.base_offset);
         }
         replay_producer_state(&mut restored.partition, log, is_new, now);

@@ -5,11 +5,10 @@
 //! upload's entry, and can't starve it. Only the uploader builds on the committed state, and so
 //! waits while the rows are changing.
 
-use corelog_base::Offset;
+use corelog_base::{LogStartEntry, Offset};
 use corelog_partition::ControlSections;
 use corelog_tier::TierState;
 
-use crate::replica::log_start_entry::LogStartEntry;
 use crate::replica::{Replica, ReplicaContext};
 
 /// The entries about the two starts and the rows that a replica has proposed in its current

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use corelog_base::{
-    EntryKind, LeaderEpoch, LogEntry, LogIndex, MirrorRole, Offset, ProducerId, TimestampMs,
+    EntryKind, LeaderEpoch, LogEntry, LogIndex, LogStartEntry, MirrorRole, Offset, ProducerId,
+    TimestampMs,
 };
 use corelog_consensus::ConsensusInput;
 use corelog_coordinator::{CoordinatorMarker, ProducerIdAndEpoch};
@@ -12,7 +13,6 @@ use corelog_partition::ControlSections;
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::PendingAck;
-use crate::replica::log_start_entry::LogStartEntry;
 use crate::replica::replica::PendingTrim;
 use crate::replica::{Replica, ReplicaContext, ReplicaEvent};
 use crate::step::open_requests::RequestItemId;

@@ -11,11 +11,12 @@
 //! A log start only rises, so a version that has only the first meaning ignores the other two.
 
 use bytes::Bytes;
-use corelog_base::{EntryKind, LogEntry, Offset};
+
+use crate::{EntryKind, LogEntry, Offset};
 
 /// A leader's decision, as an entry of the kind [`EntryKind::LogStart`] carries it to all replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LogStartEntry {
+pub enum LogStartEntry {
     /// The replicas delete their local records below this offset, which is positive and committed.
     LocalStart(Offset),
     /// All replicas may have lost batches just before this entry. Without it, a later leader would
@@ -27,7 +28,7 @@ pub(super) enum LogStartEntry {
 
 impl LogStartEntry {
     /// Returns the entry's data.
-    pub(super) fn encode(self) -> Bytes {
+    pub fn encode(self) -> Bytes {
         let value = match self {
             Self::LocalStart(start) => start.0,
             Self::TailLost => 0,
@@ -37,7 +38,7 @@ impl LogStartEntry {
     }
 
     /// Decodes an entry's data. Returns `None` unless it has eight bytes.
-    pub(super) fn decode(data: &[u8]) -> Option<Self> {
+    pub fn decode(data: &[u8]) -> Option<Self> {
         let value = i64::from_le_bytes(data.try_into().ok()?);
 
         Some(match value {
@@ -47,12 +48,15 @@ impl LogStartEntry {
             ..0 => Self::CompactionBound(Offset(-value)),
         })
     }
-}
 
-/// Returns whether `entry`, which may be of any kind, is a [`LogStartEntry::TailLost`].
-pub(super) fn is_tail_lost_entry(entry: &LogEntry) -> bool {
-    entry.kind == EntryKind::LogStart
-        && LogStartEntry::decode(&entry.data) == Some(LogStartEntry::TailLost)
+    /// Decodes `entry`. Returns `None` if it is of another kind, or malformed.
+    #[inline]
+    pub fn of(entry: &LogEntry) -> Option<Self> {
+        if entry.kind != EntryKind::LogStart {
+            return None;
+        }
+        Self::decode(&entry.data)
+    }
 }
 
 #[cfg(test)]
