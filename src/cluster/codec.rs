@@ -77,7 +77,7 @@ mod kind {
 /// Encodes records as the payload of one metadata log entry.
 ///
 /// # Panics
-/// If there are more than `u16::LONG_MAX` records, or one exceeds `u32::LONG_MAX` bytes. Planned
+/// If there are more than `u16::MAX` records, or one exceeds `u32::MAX` bytes. Planned
 /// changes are far smaller.
 pub fn encode(records: &[MetadataRecord]) -> Bytes {
     let mut payload = BytesMut::new();

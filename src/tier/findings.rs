@@ -117,11 +117,11 @@ impl BucketFindings {
             patches: read_rows(input)?,
         };
 
-        // Empty findings are encoded as no bytes at all.
         let has_only_patches = findings
             .patches
             .iter()
             .all(|row| row.name.kind == ObjectKind::Patch);
+        // Empty findings are encoded as no bytes at all.
         if findings == Self::default() || !has_only_patches {
             return None;
         }

@@ -3,7 +3,7 @@
 //!
 //! A scenario starts the binary, and runs producers and consumers that record a history. It injects
 //! one kind of fault, heals it, and reads everything. Then the history is checked for the anomalies
-//! that `docs/internals/testing.md` lists.
+//! that `tests/history/anomaly.rs` lists.
 //!
 //! A scenario owns its data directory, its ports and the processes that it started. It never
 //! inspects the broker's memory. It shares only the client and the record format with the code

@@ -33,7 +33,7 @@ struct Arguments {
     port: u16,
 }
 
-/// The scenarios, as the command line names them. `docs/internals/testing.md` describes them.
+/// The scenarios, as the command line names them.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum ScenarioName {
     /// More connections than the broker allows.

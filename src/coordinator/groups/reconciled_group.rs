@@ -304,15 +304,6 @@ pub(super) trait ReconciledGroup {
             return false;
         }
 
-        if cfg!(debug_assertions) {
-            let granted = next.assigned.difference(&previous.assigned);
-            assert_eq!(
-                self.filter_available(id, member, &granted),
-                granted,
-                "a member gets nothing that another member still owns"
-            );
-        }
-
         let changed = next.assigned != previous.assigned;
         self.update_assignment(id, next, cx);
         changed

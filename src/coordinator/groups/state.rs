@@ -506,7 +506,7 @@ impl GroupCoordinator {
     }
 }
 
-/// Returns whether a filter of ListGroups is empty, or has the value in any case.
+/// Returns whether a filter of ListGroups is empty, or has the value ignoring case.
 fn passes_filter(filter: &[String], value: &str) -> bool {
     filter.is_empty() || filter.iter().any(|name| name.eq_ignore_ascii_case(value))
 }

@@ -558,7 +558,7 @@ impl Coordinator for TransactionCoordinator {
             self.set_timer(cx, &id);
         }
 
-        // The previous coordinator may not have written all markers. A duplicate does no harm.
+        // The previous coordinator may not have written all markers.
         for (id, transaction) in &self.transactions {
             if let Some(markers) = transaction.pending_markers(id) {
                 effects.push(CoordinatorEffect::WriteMarkers(markers));

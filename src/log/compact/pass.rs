@@ -169,10 +169,10 @@ impl<'a> CompactionPass<'a> {
             let Err(error) = self.rewrite_segments(remaining, clean_offset).await else {
                 return Ok(());
             };
-            let has_lost_segment = remaining
+            let is_first_deleted = remaining
                 .first()
                 .is_some_and(|first| self.is_deleted(first));
-            if !has_lost_segment {
+            if !is_first_deleted {
                 return Err(error);
             }
 

@@ -311,7 +311,12 @@ impl FrameBuilder {
         put(bytes, 40, header.next_offset.0.to_le_bytes());
         put(bytes, 48, header.placement_epoch.to_le_bytes());
         put(bytes, 52, [header.kind.to_u8()]);
-        put(bytes, 53, [u8::from(header.carried) * ENTRY_FLAG_CARRIED]);
+        let flags = if header.carried {
+            ENTRY_FLAG_CARRIED
+        } else {
+            0
+        };
+        put(bytes, 53, [flags]);
         put(bytes, 56, self.sequence.to_le_bytes());
 
         // The checksum covers everything after its own four bytes.

@@ -159,7 +159,7 @@ impl ScrubPass {
             let last = self.log.with(|state| state.last_segment(group));
             let mut segment = self.log.with(|state| state.next_segment(group, None));
             while let Some(base_offset) = segment
-                && segment <= last
+                && last.is_some_and(|last| base_offset <= last)
             {
                 match self.scrub_segment(group, base_offset).await {
                     Ok(()) => {}

@@ -16,8 +16,8 @@ const CONCURRENT_SETTLES_MAX: usize = 16;
 pub(crate) async fn release_journal_files(log: Log) {
     while !log.with(|state| state.journal.is_closed() || state.disk.is_fenced()) {
         let may_release = log.with(|state| {
-            let needs_space = !state.disk.is_closing() || state.journal.is_blocked();
-            needs_space && !state.disk.is_settle_stalled()
+            let is_open_or_blocked = !state.disk.is_closing() || state.journal.is_blocked();
+            is_open_or_blocked && !state.disk.is_settle_stalled()
         });
 
         match log.with(|state| state.release_due()) {

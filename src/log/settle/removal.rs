@@ -55,12 +55,14 @@ pub(crate) async fn write_removal_record(log: &Log, group: GroupId) -> bool {
         state.queue_group_record(group);
         true
     });
-    log.wake.write.notify();
     if !is_known {
+        log.wake.write.notify();
         return true;
     }
 
-    match log.with(|state| state.carry_barrier()) {
+    let barrier = log.with(|state| state.carry_barrier());
+    log.wake.write.notify();
+    match barrier {
         Some(flushed) => flushed.await.is_some(),
         None => false,
     }

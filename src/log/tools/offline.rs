@@ -64,11 +64,13 @@ pub(crate) async fn settle_all(log: &Log, group: GroupId) -> Result<(), Error> {
         if log.with(|state| state.disk.is_settle_stalled()) {
             return Err(Error::new(ErrorKind::DiskFull, "settle").with_group(group));
         }
-        if log.with(|state| {
+
+        let is_settled = log.with(|state| {
             state
                 .group(group)
                 .map(|group_state| group_state.settled.index >= group_state.committed)
-        })? {
+        })?;
+        if is_settled {
             return Ok(());
         }
     }

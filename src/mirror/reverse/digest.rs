@@ -44,7 +44,7 @@ impl FetchedRange {
             let is_control = header.attributes.is_control();
             for record in &read_records(batch, DECOMPRESSED_BYTES_MAX)? {
                 let record = record?;
-                // Markers go through `hides` too, because they end the aborted transactions.
+                // Markers go through `should_skip` too, because they end the aborted transactions.
                 let is_hidden =
                     aborted.should_skip(&header, record.key.filter(|_| is_control)) || is_control;
                 if self.offsets.contains(&record.offset) {

@@ -317,7 +317,7 @@ impl RingDriver {
     pub(super) fn abandon_accept(&self, op_id: OpId) {
         let mut state = self.state.borrow_mut();
         let OpKind::Accept(accept) = &mut state.slot(op_id).kind else {
-            unreachable!("the ticket was given for an accept")
+            unreachable!("the id belongs to an accept")
         };
 
         accept.is_abandoned = true;

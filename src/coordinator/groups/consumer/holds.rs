@@ -105,21 +105,17 @@ impl ConsumerGroup {
     /// Reconciles a waiting member, and replies if its assignment or epoch changes. The member has
     /// sent nothing new, so it releases no partition and its session is not extended.
     fn push_assignment(&mut self, id: &str, cx: &mut GroupContext<'_>) {
-        let previous_epoch = self
-            .common
-            .members
-            .get(id)
-            .map(|member| member.current.epoch);
+        let previous_epoch = self.member_epoch(id);
         let assignment_changed = self.reconcile(id, None, cx);
-        let epoch = self
-            .common
-            .members
-            .get(id)
-            .map(|member| member.current.epoch);
+        let epoch = self.member_epoch(id);
 
         if assignment_changed || epoch != previous_epoch {
             self.end_hold(id, cx);
         }
+    }
+
+    fn member_epoch(&self, id: &str) -> Option<i32> {
+        Some(self.common.members.get(id)?.current.epoch)
     }
 
     /// Replies to the member's held heartbeat, if it has one, with its current assignment.
