@@ -1,4 +1,8 @@
 //! Parses the value of `sasl.jaas.config`: `CLASS required name="value" name=value;`.
+//!
+//! In a listener's line, a password beyond ASCII passes as written, and as Java reads it from a
+//! UTF-8 file. A user's name passes only as written, so Java's clients need escapes such as
+//! `\u00f6`. Java classes other than Kafka's own are refused.
 
 use std::iter::Peekable;
 use std::str::Chars;

@@ -1,4 +1,7 @@
 //! Verifies bearer tokens, which are signed JWTs (RFC 7519).
+//!
+//! The key decides the algorithm: its `alg`, or else RS256, ES256, ES384 or EdDSA by its kind.
+//! Unsigned tokens and shared secrets never pass.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,5 +1,16 @@
 //! The metadata of a *pair*, two clusters that mirror topics between them: patterns, exclusions and
 //! the source's settings. The topics' roles are stored separately.
+//!
+//! `mirror run` stores each pattern with up to 20 topics that health warns of, and 2 MiB in all.
+//!
+//! A name is excluded by `mirror exclude`, or by the controller in the entry that deletes a topic
+//! with a target. Beyond 50,000 names, deletions are not recorded. `mirror run` reads the
+//! exclusions after it has listed the topics, and the quorum confirms that read. Version 0.3.0
+//! doesn't read them.
+//!
+//! `mirror run` and the switches store the source's retention, and each setting in which the mirror
+//! differs. They do so in one entry with the mirror's settings, and only at the target's revision.
+//! The controller marks a retention as overridden when any other request sets it.
 
 use std::collections::BTreeMap;
 

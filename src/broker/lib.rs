@@ -27,6 +27,11 @@
 //! | `status` | leaders, ISR, reachable nodes and findings, as one core tracks them |
 //! | `api` | the requests of the listeners, and their results |
 //! | `util` | generic data structures |
+//!
+//! Other folders read the shard through a `View`. `replica`, `replication` and `repair` each get a
+//! narrow context (`cx.rs`), and change only their own state. They leave events for the other parts
+//! (`ReplicaEvent`, `RepairEvent`), which the shard passes on in order. So their rules are tested
+//! without a runtime.
 
 mod api;
 mod coordinators;

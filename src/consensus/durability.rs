@@ -1,4 +1,7 @@
 //! Tracks which writes are durable, and holds back the messages that depend on the others.
+//!
+//! A follower acknowledges only whole `Ready`s. It acknowledges a flush once, however many appends
+//! the flush covers.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,8 @@
 //! The kinds of coordinators, their internal topics, and the mapping of keys to partitions.
+//!
+//! Whoever requests an internal topic, the controller takes what the request leaves open from the
+//! settings for that topic. An internal topic without a `cleanup.policy` of its own is compacted
+//! too.
 
 /// The kind of a coordinator. Each kind has its own internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

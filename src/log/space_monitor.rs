@@ -1,4 +1,8 @@
 //! Monitors the free disk space, and lets startup wait for space.
+//!
+//! Under a quota, on a thin volume or without inodes, writes fail although space seems free. An
+//! ERROR line then names the write, and the disk counts as full until it takes a test file of 16
+//! MiB. That is tried once per second.
 
 use std::io;
 use std::path::Path;

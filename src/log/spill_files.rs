@@ -3,6 +3,11 @@
 //! A file is named by an offset that the owner chooses. A file that the owner lists may be absent
 //! only if that offset lies below the log start or in a compacted segment. Otherwise its absence is
 //! corruption, like a wrong checksum. See *Spill files* in `docs/internals/formats.md`.
+//!
+//! The broker spills aborted transactions once their markers are settled. A file is written under a
+//! temporary name, flushed and renamed. Its loss makes the offsets from its lowest first offset to
+//! its last marker corrupt. It is removed without waiting for a checkpoint, and all files with
+//! lower names go with it. A crash may have left one among them that no checkpoint names.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,7 @@
 //! Chooses which topics, groups or clients get a row of their own, and keeps that choice stable.
+//!
+//! Topics rank by size plus the last minute's traffic, groups by lag, and clients by the time that
+//! they cost.
 
 use std::collections::HashMap;
 use std::hash::Hash;

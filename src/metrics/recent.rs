@@ -1,4 +1,7 @@
 //! The metrics of one node, aggregated over the last few seconds.
+//!
+//! `corelog top` and the status page show the three slowest timed produce requests of the last 10
+//! s, up to their commit. A node names one per second, so that one stall does not fill the list.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
 //! Mirrors the source's ACLs (`--acls`), and finds the SCRAM users that the destination lacks.
+//!
+//! Once no topic is a mirror, all ACLs are left alone. A Deny Write on one topic from any host may
+//! be a fence. If it is withheld for that reason, `mirror status` lists it under `missing_acls`,
+//! unless the topic's note names it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,6 +9,10 @@
 //! the cluster that accepts its writes, and the other one is its *standby*. A *switch* (promotion,
 //! failover or failback) changes the primary. *Reverse mirroring*, which the manual calls the way
 //! back, sends the records of a promoted topic to the source.
+//!
+//! The simulator runs this crate and the client, with tokio's clock on simulated time. For seeds to
+//! replay, each `select!` in both must be `biased`, and only one task may wait for the changes of a
+//! `watch` channel.
 
 mod acls;
 mod cluster;

@@ -1,4 +1,7 @@
 //! The progress of mirroring that a partition stores in its log, from feature level 7 on.
+//!
+//! A checkpoint that is cut back to before the entry with these facts counts as never caught up,
+//! until that entry is applied again.
 
 use corelog_base::{MirrorRole, Offset, TimestampMs};
 

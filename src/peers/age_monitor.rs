@@ -1,5 +1,9 @@
 //! Checks the age of the data directory at startup, and increments its counter afterwards.
 //! [`crate::age`] has the rule.
+//!
+//! Only a member of a cluster with several nodes writes the file `age`. It also does so when a peer
+//! starts or goes. A file that is missing, corrupt or of another cluster counts as counter 0. An
+//! outdated directory continues 2^32 above the value that its peer had received.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -8,6 +8,9 @@
 //! | the certificate of a node that is not a member yet | also send queries and announcements |
 //! | a member's certificate | also send a hello, as the node and data directory that it names |
 //! | the certificate of a removed member | only send queries, by which it learns of its removal |
+//!
+//! TLS uses the same ports: it starts with the byte 0x16, and the plain handshake with `c`. A node
+//! counts as removed if the members lack it although the id of its replica was assigned.
 
 use std::io;
 use std::time::Duration;

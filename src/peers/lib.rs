@@ -12,6 +12,8 @@
 //!
 //! This crate doesn't interpret frames, and resolves no host names. It delivers no frame from a
 //! peer that has not proven that it knows the cluster's secret.
+//!
+//! A frame arrives at most once. With TLS, a peer acts only as the node that its certificate names.
 
 mod age;
 mod age_file;

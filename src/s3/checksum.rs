@@ -3,6 +3,13 @@
 //! Uploads carry `Content-MD5`, because it is the one checksum that all tested stores check.
 //! SeaweedFS 4.18 ignores the faster `x-amz-checksum-*` headers, and the hash of a signed payload.
 //! The checksum guards against accidents behind the end of TLS, and is no proof of origin.
+//!
+//! A mismatch (`BadDigest`, `InvalidDigest`, or such a message) fails the upload, and the next
+//! attempt has a checksum again. A *refusal* is a 501, a 400 that names no other cause, a 403 about
+//! the signature, or another error that names MD5. The client then uploads without the checksum,
+//! reads the object back, and compares. So a mismatch that is mistaken for a refusal lets no
+//! changed object pass. After two broken connections, the client does the same for that upload
+//! only.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

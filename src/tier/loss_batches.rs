@@ -1,6 +1,8 @@
 //! The batches that stand for given-up offsets: a filler, and then markers by ascending producer.
 //!
 //! Their base sequence is below -1, which no producer's is, and shows where the loss begins.
+//!
+//! So a mirror takes them neither for original batches nor for the result of compaction.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset};

@@ -5,6 +5,8 @@
 //! transaction that goes on after the loss gets the same outcome again from its own marker.
 //!
 //! The intact batches of an object whose footer is corrupt go into a patch of their own.
+//!
+//! Retention and merges ignore patches.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,6 @@
 //! Loads keys and certificates from the stores that Kafka's `ssl.*` settings name.
+//!
+//! A key in a PKCS12 or JKS trust store adds its own certificate, and not its chain.
 
 use std::fs::File;
 use std::io::Read;

@@ -2,6 +2,9 @@
 //!
 //! Only the relevant fields are decoded, because public bundles have old roots that
 //! [`crate::CertificateInfo`] can't parse.
+//!
+//! A node's start warns of each self-signed authority that has no key usage, or that has a
+//! `subjectAltName` or an extended key usage.
 
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, AnyRef, Decode, Encode};

@@ -5,6 +5,8 @@
 //! version 1 only by its `version` field. So [`to_version_3`] inserts that field, and the
 //! algorithms of [`version_1_provider`] remove it before they verify the issuer's signature. All
 //! checks remain those of rustls: dates, issuers, constraints and signatures.
+//!
+//! Such a leaf names no host.
 
 use std::sync::{Arc, LazyLock};
 

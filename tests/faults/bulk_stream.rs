@@ -1,5 +1,8 @@
 //! A producer of large batches, which brokers write in bulk: directly to segments, bypassing the
 //! journal.
+//!
+//! It runs in every fifth round of `power`, and of the cluster scenarios that have rounds of load.
+//! The round's fault comes once a broker writes in bulk, and the report counts these rounds.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,7 @@
 //! Checks a changed data directory: either the corruption is reported and reads of it are refused,
 //! or no record is lost.
+//!
+//! `corelog log verify` must name exactly what is refused.
 
 use std::fmt;
 

@@ -14,6 +14,9 @@
 //! {"us":2100,"process":7,"kind":"ok",
 //!  "op":{"poll":{"partition":0,"records":[{"offset":0,"value":4294967297}]}}}
 //! ```
+//!
+//! A storage error (56) completes as *info*, because a log that fails also returns it for batches
+//! that it has accepted.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,6 @@
 //! A global allocator that counts the allocations and live bytes of each thread.
+//!
+//! zstd's own state, some 160 KiB per thread, is allocated in C and not counted.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};

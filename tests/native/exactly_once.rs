@@ -3,6 +3,11 @@
 //!
 //! A round has each fault once. `COPY_ROUNDS` sets the rounds, and `COPY_SEED` the order of the
 //! faults, their victims and their delays.
+//!
+//! One instance is stopped in an open transaction until the others have its partitions. A
+//! `read_committed` consumer must find each record once and in order. The run also fails if no
+//! record was aborted. `just compat --nodes 3 --only native_and_java_copy_in_one_group` kills nodes
+//! and members of a group that also has a Java member.
 
 use std::fs::File;
 use std::process::Command;

@@ -1,4 +1,8 @@
 //! Authenticates HTTP requests on a node that requires logins.
+//!
+//! HTTP follows `sasl.mechanisms`: it accepts no password if only OAUTHBEARER is named, and no user
+//! of a JAAS line without PLAIN. The check of the user's ACLs needs core 0, and gives 503 while
+//! that core hangs.
 
 use bytes::Bytes;
 use corelog_front::login::{HttpAuthError, HttpAuthenticator};

@@ -2,6 +2,10 @@
 //!
 //! Requests and responses travel as JSON. Keys may be added, but none may change its name or
 //! meaning. The requesting node applies the viewer's ACLs.
+//!
+//! Lookups need feature level 6, and wait two seconds. Their lags are the rows of which the reports
+//! have the sums. Nodes before 0.4.0 serve neither extents nor outcomes of transactions, and the
+//! page reports that.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

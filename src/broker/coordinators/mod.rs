@@ -2,6 +2,10 @@
 //!
 //! Nothing here waits or reads a disk. Jobs in `core` load the coordinators, write their markers,
 //! and copy the intact records of a corrupt partition into a new log.
+//!
+//! A member may wait minutes for others. So its request returns the mesh channel's credit at once,
+//! and the reply goes to a slot of its own. Records are stamped and judged by the steady time.
+//! Those that a dropped coordinator has not proposed yet are dropped with it.
 
 mod cx;
 mod dead_letters;

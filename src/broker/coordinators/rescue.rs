@@ -7,6 +7,10 @@
 //!
 //! The file exists from before the old log is removed until the new log has all its records. A node
 //! that finds the file at startup creates the new log again.
+//!
+//! A coordinator that had loaded before the corruption was found has more than the log, so its
+//! whole state is saved instead. Until the rescue ends, the partition accepts no markers, because
+//! they must not precede the offsets that they decide about.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

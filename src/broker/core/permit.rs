@@ -12,6 +12,10 @@
 //! had reached term 7, and one of these voters has named the controller of step 2. So that
 //! controller leads term 8 or a later one, and has the change. A controller that has not noticed
 //! its replacement finds no majority.
+//!
+//! A node that is alone queries nobody. A node that listens for peers gets no permit in its first
+//! two redial intervals. A node of version 0.1.0 responds without a time, and its clock is not
+//! counted.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -13,6 +13,15 @@ use crate::{Error, Result};
 ///
 /// A cursor is *active* unless it is at an end that its watch has reported no change to. A fetch
 /// visits only the active cursors, so its cost doesn't grow with the others.
+///
+/// To skip a partition, the request's offset, leader epoch, isolation level and choice of replicas
+/// must match the end that was last seen. Every fetch reads a partition that has an error or
+/// records left over, is read below its local start, or has a leader that isn't ready.
+///
+/// Only an incremental Fetch with topic ids, as from Java's client, avoids visiting the other
+/// partitions on its own core. A Fetch without a session, with topic names or a rack, or after an
+/// error visits each partition once, without a message. So do native fetches and subscriptions. A
+/// ShareFetch visits the share coordinator for each partition.
 #[derive(Default)]
 pub(crate) struct CursorSet {
     /// The cursors, whose indexes are a part of their watches' ids.

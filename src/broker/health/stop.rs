@@ -2,6 +2,8 @@
 //!
 //! A remaining replica counts only if its node has just reported it as usable, and its leader has
 //! just reported it as caught up.
+//!
+//! The remaining replicas must have kept up in the last two seconds, and must reach each other.
 
 use std::collections::BTreeMap;
 

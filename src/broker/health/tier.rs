@@ -2,6 +2,14 @@
 //!
 //! Only records that clients lack make the cluster unhealthy. The rest are warnings, because the
 //! records are safe on the disks, and a rolling restart may be the remedy.
+//!
+//! A lasting finding becomes the hint and the alert of the same kind, except `tier_unknown_prefix`,
+//! `tier_leftover_objects` and those about a low disk. A failed request is reported for a minute,
+//! or until one of its kind succeeds. An open transaction is named once it has delayed a due upload
+//! for 15 minutes, or records have waited for 75.
+//!
+//! The reported size in the bucket is that of the rows. It includes the expired part of the oldest
+//! row, and no cut rows or orphans.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Decides whether the cluster is healthy, from the current reports of all nodes.
+//!
+//! Findings of one kind and node share an entry, which names up to 100 partitions, users' topics
+//! first.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,6 +6,10 @@
 //!    deletion was committed.
 //!
 //! So a topic in the image may be deleted, but it has no successor before t + [`LEASE_DURATION`].
+//!
+//! The listener needs the lease for OffsetCommit and TxnOffsetCommit by name, for OffsetFetch and
+//! for AlterShareGroupOffsets. Without it, a request waits out an election, and then gets
+//! COORDINATOR_NOT_AVAILABLE.
 
 use std::time::Duration;
 

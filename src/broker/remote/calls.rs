@@ -10,6 +10,11 @@
 //!
 //! A new call is one row, its variants of [`PeerRequest`] and [`PeerResponse`], and their codecs.
 //! The compiler rejects a variant that has no row. Released kinds and codecs never change.
+//!
+//! Give a new row unused kinds, and the feature level that introduces it. `Rkyv<T>` is the codec
+//! for a wire type `T` that converts from and to the variant. Handle the request in
+//! `handle_peer_request`. Send it with `call_node`, which checks the receiver's feature level. Then
+//! record its frames, as `tests/released/README.md` describes.
 
 use corelog_cluster::{
     LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LOOKUPS, LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_REQUESTED_ELECTIONS,

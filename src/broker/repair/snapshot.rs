@@ -8,6 +8,14 @@
 //! 2. The follower fetches the segments below that point (`segments.rs`). Its old log still serves.
 //! 3. It leaves consensus, and the new log replaces the old one.
 //! 4. The shard starts the replica again, and the rest of the records comes by catch-up.
+//!
+//! A snapshot reaches to the end of the sealed segments if the log has 4 MiB or more. A member
+//! without any entry then gets one too. An active segment of more than 64 MiB and half of the log
+//! is sealed for it. Entries are sent instead if the log is corrupt or starts inside a segment. Of
+//! a compacted log, only the segments below the start's index are copied.
+//!
+//! While the follower fetches segments, it votes as before, and the leader keeps all entries from
+//! the new start on.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //!
 //! A node takes timestamps from the later of the two clocks, and measures ages by the earlier. So a
 //! jump in either direction makes nothing look older than it is.
+//!
+//! The bounds on producers' timestamps use whichever of the two times accepts a record.
 
 use std::time::Duration;
 

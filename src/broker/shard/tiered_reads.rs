@@ -1,4 +1,9 @@
 //! Serves fetches below the local start from the cache of downloads.
+//!
+//! A disk read that the local start overtakes is repeated from the bucket. A search by time reads
+//! the log first, and then the bucket. Below the local start, followers redirect to the leader, and
+//! OffsetForLeaderEpoch shows no truncation. Dead letters and the status page don't wait for a
+//! download: they get OFFSET_NOT_AVAILABLE at once, and retry.
 
 use corelog_base::Monotonic;
 

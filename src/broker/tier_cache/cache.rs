@@ -1,4 +1,9 @@
 //! Decides which ranges of data objects are downloaded, in which order, and how long they stay.
+//!
+//! Read-ahead crosses objects, and takes at most half of the cache. A requested but unread range
+//! stays for 30 s, even if its reader has left. It may be evicted once its reader requests the next
+//! one. A download is copied into buffers of 64 KiB, so an unsent response keeps little more than
+//! its own batches alive.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -1,4 +1,7 @@
 //! Plans the creation of mirror topics and the changes of their roles.
+//!
+//! A mirror keeps its source. With its first target, a topic gets `durability=disk` as its own
+//! setting, and keeps it after a promotion.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Redirects moves that can't finish, because their destination is lost or its disk is about to
 //! overflow.
+//!
+//! A destination that is away is replaced after ten minutes, unless an operator has named it for
+//! the partition.
 
 use super::layout::{PlannedLayout, ReplicaRole, with_node_at, without_position};
 use crate::record::MoveReason;

@@ -1,4 +1,8 @@
 //! Plans changes of a topic's replication factor.
+//!
+//! A lower factor drops the replicas that are out of sync first. Internal topics get their
+//! configured factor as soon as there are enough nodes, and at least that of new topics, up to
+//! three. A configured two becomes three once there are three nodes.
 
 use corelog_base::NodeId;
 

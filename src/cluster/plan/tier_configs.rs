@@ -1,6 +1,14 @@
 //! The rules for the configs of a topic that is tiered, or begins or ceases to be.
 //!
 //! No rule applies to other topics, on which earlier versions stored these configs without effect.
+//!
+//! A tiered topic takes the built-in defaults of `cleanup.policy` and `durability`, not the
+//! brokers'.
+//!
+//! After tiering is turned off, compaction waits until the rows are gone. So if a client removes
+//! `remote.log.delete.on.disable`, the controller stores the hidden config
+//! `corelog.tier.deletion.requested`, or below feature level 8 keeps the flag. Enabling tiering and
+//! `corelog log recover` remove both.
 
 use corelog_base::MirrorRole;
 

@@ -1,4 +1,8 @@
 //! Requests to the controller that change the security policy, and their translation into changes.
+//!
+//! DeleteAcls is matched on the node that receives it, after a quorum has confirmed that node's
+//! image. The controller deletes exactly those ACLs, so the request can be repeated after an
+//! election.
 
 use super::acl::Acl;
 use super::entries::SecurityEntry;

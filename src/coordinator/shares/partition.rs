@@ -1,4 +1,8 @@
 //! The delivery state of one share group in one partition.
+//!
+//! A fetch reports where its read began. Records that are missing from there up to its last batch
+//! were removed by compaction, so the group doesn't wait for them. Acquiring stops at the first
+//! batch of which something is left, so the group passes over no record.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -2,6 +2,9 @@
 //!
 //! A leader that dies releases nothing, and clients drop their acknowledgements when a leader
 //! changes. Without this rule, such records would wait until their locks expire.
+//!
+//! The acknowledgement of a record's former holder still counts, unless another member has acquired
+//! the record since. For one lock duration, a refusal is NOT_LEADER_OR_FOLLOWER.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! The transaction coordinator of one partition of `__transaction_state`.
+//!
+//! A request that arrives while markers are written waits for at most 100 ms, and then gets
+//! CONCURRENT_TRANSACTIONS. When a partition's `OffsetFloor` changes, each ongoing transaction that
+//! includes the partition is aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

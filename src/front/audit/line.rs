@@ -1,4 +1,8 @@
 //! The format of an audit line. Programs read its JSON keys and values, so they must not change.
+//!
+//! `rule` is an ACL, `super user`, `node key` or `controller`. A refusal without it means that no
+//! ACL applies. Names and values are cut at 1,024 bytes, and a `change` at 64 KiB. A change of
+//! configs has one line per config.
 
 use std::net::SocketAddr;
 

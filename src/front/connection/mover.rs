@@ -7,6 +7,15 @@
 //! The first core sends a snapshot of the connection, and keeps the connection itself untouched
 //! until the reply. It then either drops the connection without closing it, or continues to serve
 //! it. So exactly one core serves the connection, and each core's drain waits for its part.
+//!
+//! A connection stays if the other core is draining or has no free slot, because a move evicts no
+//! connection. It also stays if the process has no descriptor left, if it is closing, or during a
+//! SASL exchange.
+//!
+//! After a move, the login keeps its expiry, and the second core checks it for revocation. The
+//! audit log repeats no line. The limits per address and principal count the connection once
+//! throughout, and the move is not charged to the rate of new connections. Slots and memory are
+//! those of the second core.
 
 use std::rc::Weak;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Maps Kafka's requests to the quotas that they use, and reports throttling in responses
 //! (KIP-219).
+//!
+//! Java shows the throttle time as `produce-throttle-time-avg` and `fetch-throttle-time-avg`, and
+//! librdkafka calls `throttle_cb`.
 
 use std::time::Duration;
 

@@ -6,6 +6,11 @@
 //!
 //! The mechanisms are in `corelog-auth`, and each protocol carries their tokens in its own
 //! `login.rs`. This module does no authorization.
+//!
+//! On a listener with SASL, only the handler of ApiVersions sees a request before the login.
+//!
+//! A node's key passes while that node is a member. That holds on the Kafka and native listeners
+//! with SASL_SSL or `ssl.client.auth`, whatever their trust store and mapping rules.
 
 mod http;
 mod listener;

@@ -1,4 +1,8 @@
 //! Gives the SASL mechanisms access to the users in the metadata.
+//!
+//! The two SCRAM credentials of one password are *twins*. PLAIN and HTTP check the credential that
+//! was set last. Tools send a new salt each time, so the broker can't tell that a password is the
+//! same as before.
 
 use std::collections::BTreeMap;
 

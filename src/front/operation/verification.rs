@@ -4,6 +4,9 @@
 //! needs verification. Older clients have added its partition to the transaction themselves, and
 //! newer ones (KIP-890) leave that to the broker. So a batch that arrives after its transaction has
 //! ended can't open a hanging transaction.
+//!
+//! The broker adds the partition from version 12 of Produce on, and in the native protocol. A
+//! group's offsets join a transaction in the same way.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! A bounded hash table from record keys to their last offsets, like Kafka's `OffsetMap`.
+//!
+//! A key takes 24 bytes, and the table is at most three quarters full. So the default of 32 MiB
+//! holds 1,048,576 keys.
 
 use corelog_base::Offset;
 

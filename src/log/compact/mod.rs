@@ -7,6 +7,12 @@
 //!
 //! `Compactor` is the only entry point. It gets a plan from `CompactionPlanner`, queues the group,
 //! and runs a `CompactionPass`.
+//!
+//! A mirror has fillers, and the control batches without a record that Kafka's cleaner leaves,
+//! which end no transaction. Compaction removes both. It keeps the last batch of a pass if that is
+//! empty or has expired, so consumers still reach the log's end. The first pass over a mirrored
+//! tombstone replaces its delete horizon, so the next mirror of a chain gets all of
+//! `delete.retention.ms`.
 
 mod batch_cleaner;
 mod batch_reader;

@@ -1,4 +1,7 @@
 //! Decides when a group is due for a compaction pass, and which segments the pass covers.
+//!
+//! A pass covers the segments that were closed when it became due. A record's age counts from its
+//! own timestamp, and a segment's age from when it was begun.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 

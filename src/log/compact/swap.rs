@@ -1,4 +1,7 @@
 //! Replaces segments with the compacted segment that was made from them.
+//!
+//! A failure before the map's rename abandons the pass, and removes its file. A failure from the
+//! rename on fences the log. Reads that have a replaced file open go on.
 
 use super::plan::CompactionPlan;
 use super::time_slice::TimeSlice;

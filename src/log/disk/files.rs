@@ -1,4 +1,10 @@
 //! File operations that the journal and the segments share.
+//!
+//! A file's *block* is its alignment when it was opened: what statx reports for direct I/O, or the
+//! physical block if that is larger and at most 16 KiB. It may differ at the next start, if the
+//! file was copied or shares its blocks with a backup. If a segment then ends within a block, the
+//! next write begins with the bytes that the file has of that block. If a map does, it is
+//! rewritten.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,9 @@
 //! The group record: the journal entry that makes a group exist, and stores its durable state.
+//!
+//! A record names no commit and no log start beyond the entries that are in frames or segments when
+//! it is framed. With the durability *memory*, later ones may be gone after a crash. If an intact
+//! log still ends before its record's log start, recovery moves the log start back, and writes the
+//! record again.
 
 use bytes::Bytes;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};

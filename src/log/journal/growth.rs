@@ -6,6 +6,9 @@
 //! otherwise: for a frame that is already built, and for the next file of a journal that has
 //! nothing to release. So there is always space for votes, opening entries and carried entries, and
 //! thus for operations that free disk space.
+//!
+//! A journal also has more files for a while if a start finds more records than fit, or if carried
+//! entries don't fit. While the disk is short of space, it shrinks to two files of 16 MiB.
 
 use std::path::PathBuf;
 

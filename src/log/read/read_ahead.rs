@@ -1,5 +1,10 @@
 //! Read-ahead for sequential readers: the disk reads the next bytes while the previous ones are
 //! sent.
+//!
+//! A reader is sequential if it continues within 3 s where one of the partition's last 64 readers
+//! ended. Blocks that were read ahead take at most half of `log.block_cache_bytes`. A reader may be
+//! only as far ahead as that half has free bytes, so many readers share it. Blocks that a follower
+//! has passed leave the cache at once.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! Finds records by timestamp, in segments and in memory.
+//!
+//! A lookup reads whole chunks of 64 KiB. A checksum covers a chunk, so less can't be verified.
 
 use std::ops::Range;
 

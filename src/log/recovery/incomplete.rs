@@ -7,6 +7,10 @@
 //! the number of cores replaces all journals. After a crash, the next start would treat a missing
 //! replica as a new one, and let it vote. So the mark makes each scan incomplete, until the missing
 //! groups are created.
+//!
+//! The mark is made before a file is released or a placement is committed. Each core removes its
+//! own once its replicas have started and their group records are flushed. Older versions ignore
+//! it.
 
 use std::path::Path;
 

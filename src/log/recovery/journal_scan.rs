@@ -1,4 +1,12 @@
 //! Reads a journal's files: every valid frame, and the readable parts of corrupt ones.
+//!
+//! A block that fails three reads counts as wrong bytes, here and in the data of references. If
+//! such a block lies where the next frame would be, each further one counts as a corrupt frame,
+//! because a torn write leaves at most one.
+//!
+//! File 0 is durable before `placement` names the journal. So a journal without a frame and without
+//! file 0 was lost. Its replacement begins with file 1 and sequence 2, so each start finds the same
+//! loss until that file is released.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

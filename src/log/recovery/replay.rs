@@ -1,4 +1,11 @@
 //! Replays a journal's frames in order, to restore each group's entries and to find the lost ones.
+//!
+//! The directory of a corrupt frame names its lost indexes. Exactly these are corrupt, unless a
+//! later frame carries or replaces them. The frame's contents are *unknown* if both of its
+//! directories are lost, unless its header shows that all entries were found. Each group of the
+//! journal is then corrupt from its last index on. The exception is a group for which a later frame
+//! has a record and shows where the log ended: by an entry that is not carried, or by the record's
+//! flag *last*.
 
 use std::collections::{BTreeMap, BTreeSet};
 

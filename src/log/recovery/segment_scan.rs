@@ -1,4 +1,7 @@
 //! Finds the segments of every partition, and reads the newest map of each.
+//!
+//! A segment file without a map stays, unless it lies below the log start, within a compacted
+//! segment, or behind all that is settled of a log that has lost no entry.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

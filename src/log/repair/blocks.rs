@@ -3,6 +3,10 @@
 //! All replicas have the same batches, so their segments have the same bytes unless they were
 //! compacted. The segment's map is the authority: only bytes that match its checksums are written.
 //! They are written in place. After a crash, the range is either still corrupt or repaired.
+//!
+//! A chunk is requested by its first offset, and by how many bytes of that batch lie before it.
+//! Nothing is settled to the partition during the write. A failed flush fences the log only for the
+//! newest segment, which is still written to.
 
 use std::ops::Range;
 

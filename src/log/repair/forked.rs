@@ -4,6 +4,9 @@
 //! The real log has continued from the same point, perhaps in the same term. So equal indexes,
 //! offsets and terms don't prove that the records are equal. The marker is an empty subdirectory of
 //! the log's directory, and moves with the log when it is set aside.
+//!
+//! Startup creates the marker before any replica runs. `corelog cluster recover` and `corelog log
+//! recover` remove it.
 
 use std::path::Path;
 

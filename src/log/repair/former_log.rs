@@ -4,6 +4,11 @@
 //! records only from those replicas. So the former log stays next to the current one until the
 //! replica is in sync, or until disk space is short. Then it is set aside (`kept_logs.rs`). Nothing
 //! is written to it. See *A log that is rebuilt* in `docs/internals/formats.md`.
+//!
+//! Space is short below twice the disk's reserve. Only the batches of a former log are trusted,
+//! because its maps may be corrupt. If the replica is rebuilt again before it is repaired, the
+//! first former log stays, and the log in between is set aside. Versions without this feature leave
+//! the directory alone.
 
 use std::path::Path;
 use std::time::Duration;

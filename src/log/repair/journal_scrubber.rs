@@ -2,6 +2,9 @@
 //!
 //! While the process runs, all live contents of the journal are also in memory. So the contents of
 //! a corrupt file are rewritten or settled, and the file is released.
+//!
+//! That happens at once, even for the file that is being filled. The next frame then goes to
+//! another file.
 
 use std::path::Path;
 

@@ -10,6 +10,13 @@
 //! In the last two cases, the group is corrupt and commits nothing until that call. The group
 //! record doesn't store this. The references stay in the journal, so each startup finds the same
 //! corruption.
+//!
+//! The record does store the corruption, which rules out this repair, if the log has other
+//! corruption, if the data directory may have lost state, or after `corelog log recover`.
+//!
+//! Giving up settles all entries through the batch, and seals the segment. The batch is summed as
+//! it lies there, and one chunk's sum is inverted. That is a chunk of the batch alone if it has one
+//! and its header is right, and otherwise the chunk where it begins.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -3,6 +3,14 @@
 //! The new log is written to a staging directory. Then the journal records that the new log is the
 //! valid one. Only then does its directory replace the old one. See *A log that is rebuilt* in
 //! `docs/internals/formats.md`.
+//!
+//! The last copied segment gets the checkpoint too, in case the empty segment's map is lost. No
+//! journal file with entries of the old log is released before the record is flushed. The topic's
+//! directory is flushed after each rename. A failure while staging leaves the old log as it was,
+//! and a later one fences the log.
+//!
+//! A version without the flag *replaced* reads a rebuilt log like any other. But if it opens the
+//! directory in the middle of an install, it takes the group for a deleted one.
 
 use std::path::Path;
 

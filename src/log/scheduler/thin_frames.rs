@@ -4,6 +4,9 @@
 //! for 15 others and takes 5 ms, and a record waits for up to two frames. With 8 ms between the
 //! frames of a core, the queue is empty. A record waits no longer, and a third of the operations is
 //! free.
+//!
+//! A frame waits only if entries arrived while the previous one waited or was written. So a client
+//! with one request in flight never waits alone.
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;

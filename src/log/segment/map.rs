@@ -1,5 +1,8 @@
 //! The map of a segment: its indexes, the checksums that reads verify, and the producers'
 //! checkpoint.
+//!
+//! The marks could be rebuilt from the segment, and `corelog log verify` compares them with it.
+//! They are stored because they cost only 32 bytes per 64 KiB.
 
 use std::ops::Range;
 

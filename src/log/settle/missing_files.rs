@@ -3,6 +3,9 @@
 //! If only the map is missing, nothing is lost. A missing segment is replaced by a file of zeros.
 //! Its settled records then count as corrupt, and other replicas repair them. Later entries are
 //! settled to a new segment.
+//!
+//! Unsettled batches are written again from memory, also if a duplicate has replaced the segment's
+//! file.
 
 use std::io;
 use std::path::Path;

@@ -4,6 +4,11 @@
 //! Such bytes can be read, but may not survive a power loss. A successful flush now proves nothing,
 //! because the kernel or the disk may have dropped the failed write. So the bytes are rewritten in
 //! place, and flushed. Rewriting the same bytes is harmless even if the write is torn.
+//!
+//! This covers what a newest map has beyond the settled position in the group record, and a segment
+//! in which nothing is settled yet. The map is written as a new file. Both happen before the
+//! group's next cycle, and before its journal file is released. Each cycle queues a group record,
+//! so there is little to rewrite.
 
 use std::io;
 use std::path::Path;

@@ -1,4 +1,7 @@
 //! Removes a group: writes its final record to the journal, and then deletes its files.
+//!
+//! That record lies behind everything else of the group, so the entries that it hides are released
+//! no later than it is.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,8 @@
 //! Retention: computes how far the log start may advance. `trim.rs` deletes the segments below it.
+//!
+//! If no record of a segment has a timestamp, its age counts from when the next segment was begun.
+//! The newest segment expires too, together with the records that are in no segment yet. After a
+//! start, everything counts as just written for one `log.retention.check.interval.ms`.
 
 use std::time::Duration;
 

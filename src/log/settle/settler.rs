@@ -73,6 +73,8 @@ impl Settler {
     }
 
     /// Queues the groups that the journal's next release would have to settle at full speed.
+    ///
+    /// This happens half a file before the release, so that little is left to write then.
     fn prepare_journal_release(&mut self) {
         if !self.log.scheduler.is_paced(WorkKind::Settling) {
             return;

@@ -16,6 +16,11 @@
 //! that the segment has no gap, and the journal then receives a carried reference to it. So no
 //! entry waits for the settler. The placed entries are also always the first unsettled ones, which
 //! version 0.1.0 expects of a journal.
+//!
+//! Carried references are framed first. Nothing is placed behind an unsettled entry that takes no
+//! offset, and a segment is sealed only when all its placed entries are settled. Placed entries
+//! that are truncated leave bytes that no map names. Their replacement is journaled with its data,
+//! which cuts their references off, before these bytes are overwritten.
 
 use std::ops::RangeInclusive;
 
@@ -105,6 +110,10 @@ pub(crate) struct BulkRun {
 }
 
 /// The decision whether entries can be written by a run.
+///
+/// A settle cycle must come first if the group has no segment, at a segment's end, after an entry
+/// without records, and after a truncation. Meanwhile batches go to the journal, and the group is
+/// due at once.
 #[must_use]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RunEligibility {

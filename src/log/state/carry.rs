@@ -1,5 +1,10 @@
 //! Prepares the release of an old journal file: chooses the groups to settle, and the entries to
 //! carry into a newer file.
+//!
+//! A group's newest record is carried if it is in the file, or older than the group's settled
+//! position. If the replacement of truncated entries still waits for its frame, its first entry is
+//! journaled now, and not as a carried one. Otherwise a start could find some of the old entries
+//! and miss others.
 
 use corelog_base::{GroupId, LogEntry};
 

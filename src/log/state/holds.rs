@@ -1,4 +1,10 @@
 //! At most one task works on a group's files at a time. It takes a [`GroupHold`] first.
+//!
+//! Only the task that holds a group removes the group or replaces its log. Any other task may find
+//! the group gone after an await, or created again. So it asserts nothing about what it saw before.
+//!
+//! A task that needs the hold ends the pacing of the holder, unless that task is compaction or the
+//! scrubber. So the release of a journal file never waits for the disk's budget.
 
 use corelog_base::GroupId;
 use corelog_rt::local::{Receiver, Sender};

@@ -3,6 +3,8 @@
 //! Owns the groups, the memory budget, the disk's status, and the queues of background work. It
 //! does no I/O. A task takes an owned plan from here, does its I/O, and comes back to apply the
 //! result.
+//!
+//! Only this folder defines methods of `LogState` and `GroupState`.
 
 mod admission;
 pub(crate) mod bulk;

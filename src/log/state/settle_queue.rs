@@ -10,6 +10,8 @@ use super::log_state::LogState;
 
 /// The maximum number of groups that are settled at the same time. Their flushes share the file
 /// system's commits.
+///
+/// More jobs would make producers wait longer, and settle no more.
 const JOBS_MAX: usize = 16;
 
 /// The number of waves in which groups are settled while memory is short. Each wave queues that

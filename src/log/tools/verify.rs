@@ -1,4 +1,6 @@
 //! `corelog log verify`: checks a stopped node's files.
+//!
+//! It doesn't report what loses nothing: the torn tail of a journal, and released space.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

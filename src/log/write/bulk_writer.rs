@@ -3,6 +3,8 @@
 //! One dispatcher starts a task for each group whose turn it is. The tasks don't wait for each
 //! other. Their flushes reach the kernel together, which serves all waiting ones with one flush of
 //! the device.
+//!
+//! Each file is still flushed by its own call, because Linux promises nothing about other files.
 
 use std::collections::VecDeque;
 use std::io;

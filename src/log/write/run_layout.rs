@@ -1,4 +1,7 @@
 //! Lays out a bulk run in a write buffer. Each byte is copied once and checksummed once.
+//!
+//! A reference's checksum is derived from those of the map's chunks, so settling writes only the
+//! map.
 
 use corelog_base::{crc32c, crc32c_append, crc32c_combine};
 use corelog_rt::AlignedBuf;

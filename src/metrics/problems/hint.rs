@@ -1,5 +1,8 @@
 //! Hints, which describe a problem and its cause in one sentence, and the delays with which they
 //! begin and end.
+//!
+//! A node has series for 100 hints of one kind, and shows people 10. A hint about a topic that the
+//! viewer may not see loses that label if it concerns a node or a group too.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,7 @@
 //! The rules by which a node detects its own problems, and the message of each hint.
+//!
+//! A partition is compared with its topic only if the node has three replicas of that topic. Each
+//! hint needs a test that provokes it, and one in which it stays silent.
 
 use super::backlogs::{BacklogTracker, GROWTH_MINUTES};
 use super::disk::{DiskForecast, slow_flush_us};

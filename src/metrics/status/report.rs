@@ -1,4 +1,7 @@
 //! The report of metrics and hints that a node sends to the other nodes.
+//!
+//! A report above 4 MiB, or from a node before 0.4.0, has no lag per topic. All lag of a group then
+//! counts as that of the topic where it lags most.
 
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,10 @@
 //!
 //! It collects the differences in topics, partitions, groups, settings and permissions. It never
 //! changes a role or a fence: `switch` decides what follows from a difference.
+//!
+//! The new primary's logs are read before the old one's, from the newest leaders that any broker
+//! names. Only switches compare last batches here, and look for full disks. A last gap must hide no
+//! record. A transaction counts as stuck while the last stable offset stands still.
 
 mod compare;
 mod disks;

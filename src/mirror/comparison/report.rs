@@ -1,5 +1,9 @@
 //! The comparison report that `mirror run` sends to the leader of each topic's partition 0, where
 //! `status` reads it.
+//!
+//! Leaders keep the report in memory as JSON, also at a reversed standby. While a part of the
+//! comparison fails, the report keeps that part's last result, so `failover` still has it. `status`
+//! calls a group safe only if the result is at most 20 s old.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,8 @@
 //! Combines the fetches of all partitions of one broker, with one request in flight.
+//!
+//! Kafka 3.0 fetches by name. So its response counts only once a later Metadata request to the same
+//! broker shows the same topic id. If a broker names a preferred read replica, the connection
+//! continues with Fetch version 10, which the leader must serve itself.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The task of one partition, which runs one session after another and concurrently sends reports.
+//!
+//! Stops for missed tombstones and for another last batch pass to the next process through the
+//! leader's report. Stops for a large batch or a small gap end with their cause.
 
 use std::convert::Infallible;
 use std::future::pending;

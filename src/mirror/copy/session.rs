@@ -3,6 +3,11 @@
 //!
 //! A log is truncated only across an election or a restart. Both end the session, and the next one
 //! starts by comparing the last batch. So it also notices a log that has grown back.
+//!
+//! A partition that gets no batch below the high watermark uses the slow fetcher until it has
+//! caught up. A compacted one that still gets none has a *last gap*, if a ready leader repeats that
+//! for this partition alone, and its newest timestamp lies before the gap. Reports name such a gap,
+//! and only a switch fills it.
 
 use std::convert::Infallible;
 use std::ops::Range;

@@ -1,4 +1,7 @@
 //! The latest metadata of each cluster. An outage of one doesn't delay the view of the other.
+//!
+//! `mirror run` compares the metadata of its usual broker with that of one other, in turn, while a
+//! switch compares all. The most current broker becomes the usual one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! One round over all groups: it reads their offsets in both clusters, then the log ends, and then
 //! writes.
+//!
+//! A round waits up to 5 s for the partitions that keep up. An offset that is capped at the
+//! mirrored end has no metadata.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

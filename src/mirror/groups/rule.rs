@@ -1,4 +1,14 @@
 //! Decides which offset a group gets in one partition. It does no I/O.
+//!
+//! A client's offset at the receiver is a warning, even if only its metadata differs. It blocks a
+//! switch if the sender's offset has changed after it. An offset without an author is adopted once
+//! it equals the sender's.
+//!
+//! A deletion needs a response for the named partition, and two in `mirror run`. It is not repeated
+//! once clients have used the topic at the receiver.
+//!
+//! A share group without lag starts at the log's end. Otherwise its lag shows how much it has
+//! acknowledged above its start.
 
 use std::cmp::Ordering;
 

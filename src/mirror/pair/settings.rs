@@ -2,6 +2,14 @@
 //!
 //! A *safeguard* is a standby's value that retains more data than the source's value, which
 //! `mirror run` has therefore not followed.
+//!
+//! A planned switch drops a safeguard. A failover keeps it, and it is not mirrored back. But if
+//! `promote --reverse` must create the source's topic again, that topic starts with the safeguards.
+//! In reverse mirroring to Kafka, `mirror run` only raises limits there, and `failback` sets the
+//! rest.
+//!
+//! A standby without tiering still follows a raised retention, because it would otherwise delete
+//! records that a failover needs.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //! A broker reports what the mirror's own login may do, so that part is exact. For other principals
 //! there are only the ACLs, which show neither super users nor `allow.everyone.if.no.acl.found`.
 //! Nothing here changes an ACL.
+//!
+//! No request reports a login's principal. So if no ACL names the mirror, a writer whose ACLs give
+//! exactly the login's operations is taken for it.
 
 mod acl_index;
 mod applications;

@@ -8,6 +8,11 @@
 //! | equal batches | an orphan |
 //! | other batches, or has never had any | part of another history |
 //! | deleted or lost its batches | part of another history if it was written after this one |
+//!
+//! Batches are equal by offsets, producer and CRC. An orphan replaces a corrupt block whose
+//! checksum its batches have. In the last row, the object must have been uploaded over a minute
+//! later, or no earlier if it has a newer record. Otherwise a loss or a later upload only gets a
+//! warning with the object's key.
 
 use std::collections::BTreeMap;
 

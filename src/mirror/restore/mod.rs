@@ -2,6 +2,10 @@
 //!
 //! The topic is a mirror whose source is the bucket, until a failover makes it writable. A restore
 //! only reads the bucket. Its position is the mirror's log end, so it can be killed and repeated.
+//!
+//! The mirror's source cluster is called `tier-restore`, and `mirror status` lists a restored topic
+//! as promoted. Four partitions run at once, with up to 12 objects in memory. The plan takes about
+//! 100 bytes per object. A repeat compares the last batch.
 
 mod choice;
 mod command;

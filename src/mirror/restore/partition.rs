@@ -1,4 +1,8 @@
 //! Appends the history of one partition to its mirror.
+//!
+//! At a patch, each open transaction for which the patch has no marker is aborted. A skipped gap
+//! aborts the transactions that are open before it, and grows if their markers don't fit. Their
+//! records after the gap follow their real marker.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! `failback --new-offsets`: copies records back to the source when their offsets cannot stay
 //! equal.
+//!
+//! A group that has read all shared records continues at its next appended one. So it passes over
+//! the records that only the source had.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,8 @@
 //! A failback: fences promoted topics, waits until the source has their records, and makes it the
 //! primary again.
+//!
+//! If another command has made one of the topics writable meanwhile, a failback ends instead of
+//! starting over.
 
 use std::time::Duration;
 

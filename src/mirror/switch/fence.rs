@@ -1,5 +1,10 @@
 //! The fence that stops writes at the source: ACLs in Kafka, a role in corelog. The destination's
 //! topic records determine whether it is set.
+//!
+//! In Kafka, the note lists only the denials that did not exist before, and only those are removed.
+//! ACLs have no compare-and-set.
+//!
+//! In corelog, `fenced_by` in the source topic's note names the cluster that may lift the fence.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! Decides from the comparison whether a planned switch may start, and whether it may finish.
+//!
+//! Behind the fence, a switch compares permissions only if the command was resumed.
 
 use std::time::Duration;
 

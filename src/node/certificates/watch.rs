@@ -1,5 +1,7 @@
 //! Watches all certificates of a node, and reports on them to the log, the metrics and the
 //! cluster's health.
+//!
+//! Changed files are read once they have not changed for a second.
 
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;

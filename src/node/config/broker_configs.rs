@@ -1,5 +1,8 @@
 //! The node's static broker configuration, under Kafka's names. It holds the configured values, and
 //! read-only facts such as the node's id and listeners.
+//!
+//! Only the `max.connections.per.ip.overrides` in a node's own settings may have host names, which
+//! the start resolves. For loopback, these overrides win.
 
 use std::sync::Arc;
 

@@ -17,6 +17,11 @@
 //!
 //! The file gets the lowest version that has all fields in use. So an earlier release refuses it
 //! only if it would not understand one of them.
+//!
+//! `replaces` stays true for ever, because replicas that this directory lacks may have voted and
+//! acknowledged from the lost one. A directory with `voters` and without `node.json` has agreed to
+//! form that cluster. Afterwards the lists follow the metadata, and a failed write is repeated. The
+//! stage of TLS is here because nodes connect before they have the metadata.
 
 use std::collections::BTreeSet;
 use std::fs;

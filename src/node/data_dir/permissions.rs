@@ -1,5 +1,8 @@
 //! Restricts the data directory to its owner. The directory's mode is enough for that, so the files
 //! in it keep theirs.
+//!
+//! A new data directory gets mode 700. Each start warns if other users can enter an older one, or
+//! if everybody can read a file with a key or a password.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;

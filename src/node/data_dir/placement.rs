@@ -12,6 +12,8 @@
 //! The first placement is written before any replica votes, so no vote is ever lost. `finished`
 //! means that there is metadata on the disk: a start that then finds none must not treat the node
 //! as new. Version 1 lacks this field, because it was only written once there was metadata.
+//!
+//! A start that finds this file without `node.json` is refused.
 
 use std::fs;
 use std::io;

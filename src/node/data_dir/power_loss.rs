@@ -6,6 +6,9 @@
 //!
 //! The file then keeps the earlier boot id until all local replicas are repaired. So the next start
 //! detects the loss too, if this process is killed before that.
+//!
+//! A truncated file, or a system without a boot id, counts as another boot. Containers have the
+//! boot id of their machine.
 
 use std::cell::Cell;
 use std::io;

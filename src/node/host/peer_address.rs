@@ -1,4 +1,8 @@
 //! Determines which name in `--join` is this node, and on which address it listens for peers.
+//!
+//! A name may have several addresses on this machine, such as that of a container bridge. The node
+//! listens on the one from which it reaches the other nodes, or else on that of the default route.
+//! Peers try every address of a name.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,7 @@
 //! Keeps the JSON Web Key Set (JWKS) of an OAuth identity provider current.
+//!
+//! A token with an unknown key makes the node read the set within 10 seconds. An unreadable file
+//! stops the start, but a provider that is down doesn't.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Classifies the responses that a member gets from its peers. It does no I/O: `monitor.rs` sends
 //! the queries and acts on the events.
+//!
+//! A peer's list of members shows this node's removal only if it is of this node's epoch or a later
+//! one, and if this node has received no later age counter of that peer.
 
 use std::time::Duration;
 

@@ -16,6 +16,9 @@
 //! All nodes in `--join` may be members of a larger cluster that have lost their data directories.
 //! So each node listens before it agrees: the other members dial its address, and announce
 //! themselves once it responds.
+//!
+//! A node listens for one redial interval and 0.5 s, or for two intervals if it names only itself.
+//! A joining node announces itself to one member repeatedly, and to one more after each refusal.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,6 +11,9 @@
 //! | resolves to this machine, but the listen port differs | the same host, with that port |
 //! | is an IP address that can't reach the listener | the one that a joining node would choose |
 //! | resolves elsewhere, and a listen address is set | the stored name: there may be a NAT |
+//!
+//! Without a listen address, a member waits while its host name resolves to nothing or to its old
+//! address. `/ready` reports that, and also a stored name that the others can't reach.
 
 use std::net::IpAddr;
 

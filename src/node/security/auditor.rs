@@ -1,4 +1,8 @@
 //! Writes events about join tokens and the authority to the audit log and to the node's log.
+//!
+//! On the listener `peers`, `User:token-ID` is a machine with a join token, and
+//! `User:authority-key` is `corelog security`. A failed proof of address is audited. One refused
+//! token per second is logged.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;

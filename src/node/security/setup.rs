@@ -1,5 +1,8 @@
 //! Creates the authority for `corelog security init`, and loads it for the other commands. No node
 //! needs to run.
+//!
+//! `init` never overwrites a file. A single node without `--insecure` is secure from its first
+//! start after `init`.
 
 use std::path::Path;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //! A machine that joins a running cluster receives the authority's key only once it is a member.
 //! Until then it has a short-lived certificate, in memory. After a crash at any point, it presents
 //! its token again.
+//!
+//! An HTTP listener that uses the node's certificate responds only once the node is a member and
+//! has its own key. A single node with logins and no security directory opens no port for peers.
 
 use std::path::Path;
 use std::sync::Arc;

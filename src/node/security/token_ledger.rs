@@ -4,6 +4,8 @@
 //! records in `tokens.json`, because it must check tokens without a controller quorum, and before
 //! its cluster is formed. A record only grows. So the two are merged in both directions, and a
 //! crash between their writes loses nothing.
+//!
+//! A token that was made while no node could record it is listed from its first use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -12,6 +12,9 @@
 //!
 //! Operations on files and directories are `#[track_caller]`, because the simulator identifies each
 //! by its call site.
+//!
+//! An `async fn` is compiled where it is awaited, like generic code. So large public ones in higher
+//! crates, such as `Log::open`, return a `BoxFuture`.
 
 mod dispatch;
 mod file;

@@ -1,4 +1,7 @@
 //! Chooses the operator's next step, and implements the steps that destroy no data.
+//!
+//! A joining or restarted node's configuration file may name a retention of one second, or
+//! compaction, which must delete no checked record.
 
 use std::time::{Duration, Instant};
 

@@ -2,6 +2,9 @@
 //! the same, with another number of cores at every start.
 //!
 //! Fault model: the process ends between any two instructions; the kernel and the disk do not.
+//!
+//! Every third round kills the broker again while it starts. Journals have 1, 4 or 64 MiB, and
+//! `cores` uses one to three cores in turn.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! What all scenarios with a cluster have in common: a load, a harm, and a look at everything once
 //! the cluster is whole again.
+//!
+//! The cluster has three to five nodes (`--nodes`) of one or two cores, each with a replica of
+//! every partition. After a fault, every node must report all replicas in sync within 90 s.
+//! Recovery is the time until every partition accepts a record from a new client.
 
 use std::time::{Duration, Instant};
 

@@ -9,6 +9,9 @@
 //! Property: an idempotent producer gets each record acknowledged, and a consumer gets it, within
 //! [`PAUSE_MAX`]. The disks are so small that they fill up if retention or compaction stand still.
 //! No node's memory grows with what is written.
+//!
+//! The file systems have 96 MiB, and the load writes 1.3 MB/s. The scenario is no part of the gate.
+//! Run it as root: `corelog-faults nodes-degraded --seconds 1800 --binary target/release/corelog`.
 
 use std::path::Path;
 use std::sync::Arc;

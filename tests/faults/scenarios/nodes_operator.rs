@@ -4,6 +4,10 @@
 //! load. Meanwhile nodes are killed, stopped and frozen. Then the cluster must heal: by itself if
 //! the disks of a quorum are intact, and otherwise by the command that `cluster health` names. At
 //! the end of a cluster's life, each replica is read by itself.
+//!
+//! A cluster lives for 25 rounds. After each step it must be healthy within 180 s, and every
+//! partition must accept a record. Steps that lose a quorum run without load. The load has no
+//! transactions and no consumer groups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

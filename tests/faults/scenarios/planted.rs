@@ -2,6 +2,9 @@
 //!
 //! `BINARY` is a debug build: no other has them. The environment of its
 //! processes wakes one bug at a time.
+//!
+//! `power` must find a broker that acknowledges before it writes, and `bit-flip` one that ignores
+//! checksums.
 
 use crate::{AnomalyKind, ScenarioRun};
 

@@ -6,6 +6,8 @@
 //! seen. At the cut the disk stops to answer and the broker is killed before it answers again:
 //! nobody can hear of anything that was written after. The file system of what is left is mounted,
 //! with its own journal, and a broker is started on it.
+//!
+//! In every fourth round, the power fails again while that broker starts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

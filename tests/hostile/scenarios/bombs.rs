@@ -1,4 +1,8 @@
 //! Row 22: batches that are small until they are decompressed.
+//!
+//! Batches of all codecs grow from as little as 8 KiB to between 16 and 256 MiB, against a cap of
+//! 32 MiB. They go to topics that store, stamp, compact and recompress. Lookups by time then read
+//! what was stored.
 
 use std::io;
 use std::time::{Duration, Instant};

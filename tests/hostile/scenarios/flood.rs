@@ -1,4 +1,6 @@
 //! Row 18: more connections than are allowed, and connections without end.
+//!
+//! It opens 50,000 connections where 8,000 are allowed, and then 200,000 that greet and leave.
 
 use std::io;
 use std::time::Duration;

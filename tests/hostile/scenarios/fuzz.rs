@@ -1,4 +1,7 @@
 //! Row 20, live: mutations of valid requests against the running broker.
+//!
+//! Eight connections send 2,000,000 mutants of batches and of every version of every served API.
+//! Four send half as many native frames.
 
 use std::collections::BTreeMap;
 use std::io;

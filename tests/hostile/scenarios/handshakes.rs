@@ -1,4 +1,7 @@
 //! TLS handshakes without end, handshakes that never end, and ones that are none.
+//!
+//! For 20 s, 64 clients send a hello and leave. The report has the healthy client's p99 before and
+//! during that. Then every port gets mutants of the hello, and 600 handshakes stall.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Row 21, the other half: lengths that are allowed, and never filled; and requests that hold what
 //! they took for as long as they are allowed to.
+//!
+//! Eight clients announce 95 MiB and send nothing, and 800 poll for minutes. Requests of 200 KiB
+//! must still pass.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,7 @@
 //! Row 21: lengths and counts that promise more than there is.
+//!
+//! It sends lengths of 2 GiB and below 0, counts beyond the frame, 20 million tags, cut requests
+//! and other protocols.
 
 use std::time::Duration;
 

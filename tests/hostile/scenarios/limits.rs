@@ -1,4 +1,8 @@
 //! Row 24: few descriptors, little memory to lock, and a cgroup.
+//!
+//! Locked memory is 64 KiB or 0. Limits of 512 and 1,024 descriptors meet 2,048 connections, while
+//! 200 topics fill segments. A cgroup of 640 MiB meets 3,000 slow consumers, with small budgets and
+//! with the lowered defaults.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,6 @@
 //! Row 23: many partitions, made, written to, started again and read.
+//!
+//! Each of 10,000 and of 50,000 partitions must return its record after a SIGKILL.
 
 use std::io;
 use std::time::{Duration, Instant};

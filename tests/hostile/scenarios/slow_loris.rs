@@ -1,4 +1,7 @@
 //! Row 19: requests that never end, on every port.
+//!
+//! Each kind of half-sent length, header or request gets 1,000 connections, which then send one
+//! byte every ten seconds.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -1,4 +1,6 @@
 //! Row 17: consumers that ask for much and read a byte a second.
+//!
+//! For 120 s, 1,000 consumers each request up to 8 MiB 100 times, and come back after 12 s.
 
 use std::time::Duration;
 

@@ -5,6 +5,8 @@
 //! had ACLs before the run began, so a node that served from partial metadata or from an old
 //! snapshot would let it in. The other clients show that no ACL is lost, because they treat a
 //! refusal as a failure.
+//!
+//! A quarter of the seeds of the guarded workloads enforce ACLs, except in `absence`.
 
 use std::time::Duration;
 

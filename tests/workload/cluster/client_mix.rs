@@ -1,4 +1,12 @@
 //! Chooses the clients of a run, starts them, and waits for them to finish.
+//!
+//! Most seeds of `one`, and two of five seeds of `three`, `five`, `written`, `rotten` and
+//! `members`, have clients of coordinators. These also send requests to nodes that no longer
+//! coordinate. A consumer that resumes from its commits must get its last offset back, and skip no
+//! record from there.
+//!
+//! Producers treat epochs as Java or librdkafka does. Their tombstones expire within half of the
+//! runs, and a deleted key must not return. No producer expires, and no consumer group has members.
 
 use corelog_base::Random;
 use corelog_history::{Process, ReadIsolation};

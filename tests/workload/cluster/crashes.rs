@@ -1,4 +1,7 @@
 //! Records in the history what the end of a process excuses in topics with a weak durability.
+//!
+//! A crash excuses only the order around each producer's next write, and on a single node the last
+//! undisturbed second.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! AlterMirror: creates mirrored topics, changes their roles, lists them, and describes their
 //! partitions.
+//!
+//! One request has up to 250 creations, changes and partitions each. Targets are listed in pages of
+//! 1 MiB, and only after the controller quorum has confirmed this node's metadata. Changes go to
+//! the controller in a peer message of kind 23, and the controller authorizes them again.
 
 use corelog_base::{MirrorPartitionStatus, MirrorTarget, TopicId};
 use corelog_broker::{AdminRequest, Error, admin_requests};

@@ -2,8 +2,8 @@
 //!
 //! Only the node itself has the ages and sizes of all segments on its disk, and only a leader may
 //! move a local start. So the metadata core chooses the segments, and requests their ends from the
-//! leaders. `replica/early_drop.rs` decides there. Each round begins afresh, so any message may be
-//! lost.
+//! leaders. `replica/tier/early_drop.rs` decides there. Each round begins afresh, so any message
+//! may be lost.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,7 @@
 //! Finds and downloads the records of one partition in the bucket, on behalf of clients.
+//!
+//! A new reader's first block takes two requests, and one more per level of index. A footer above
+//! 64 KiB takes a second GET. A request is attempted up to three times.
 
 use std::ops::Range;
 use std::rc::Rc;

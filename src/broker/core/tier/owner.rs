@@ -1,5 +1,8 @@
 //! The owner of the prefix: the controller renews the cluster's token, and each node checks for
 //! foreign ones. A dispute stops the deletion of objects and early drops, but no local retention.
+//!
+//! The metadata keeps the last 16 tokens. `corelog log recover` drops them all, so a recovered
+//! cluster needs a claim.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Reads the objects that retention needs: footers before their local records are dropped, and the
-//! index objects above the oldest rows. `replica/retention_reads.rs` requests and uses them.
+//! index objects above the oldest rows. `replica/tier/retention_reads.rs` requests and uses them.
 //!
 //! An object that was uploaded without a checksum may have changed on its way, so its blocks are
 //! verified too.

@@ -5,6 +5,15 @@
 //!
 //! Partitions with the same load are due together. Their uploads begin at even intervals, because a
 //! burst of them takes the disk, the network and the CPUs from producers.
+//!
+//! The disk scheduler's target rate follows the inflow of all topics and followers, so it exceeds
+//! what the tiered leaders receive. Time spent waiting for the bucket is no lag. A partition with a
+//! backlog of two objects causes no pause between uploads, but waits for the pauses of others.
+//!
+//! A core has four slots, or fewer if half of `tier.memory_bytes` holds fewer objects. A read pins
+//! at most about 3% more than its size. A batch that is larger than an object goes alone. A PUT is
+//! repeated until it succeeds or its object is abandoned. An index object is read back before a
+//! state names it.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -206,6 +206,9 @@ impl Replica {
     /// Compacted entries can't be sent to a lagging replica, which then needs all segments instead.
     /// So compaction waits for replicas as long as for consumers (`delete.retention.ms`), unless
     /// disk space is low.
+    ///
+    /// Space is low if less than a fifth of the file system is free. A restart begins the wait
+    /// again.
     fn compaction_start_limit(&mut self, cx: &ReplicaContext<'_>) -> LogIndex {
         let wait_max = if cx.env.is_disk_space_low() {
             Duration::ZERO

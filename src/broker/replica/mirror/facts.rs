@@ -5,6 +5,9 @@
 //! decides by the facts in its memory. The stored facts may lag, but only in the safe direction:
 //! until the next report, a new leader keeps more records and assumes that its log caught up longer
 //! ago.
+//!
+//! With default settings, an idle mirror costs at most eight entries per day, and idle reverse
+//! mirroring none.
 
 use std::time::Duration;
 

@@ -6,6 +6,10 @@
 //! | mirrored in reverse | the first one not yet copied | retention, compaction, DeleteRecords |
 //!
 //! Only the leader decides. Followers obey its log starts and its compaction bounds.
+//!
+//! During a hold for reverse mirroring, DeleteRecords moves only the start that clients see. A
+//! fetch with replica id -20000 and ClusterAction reads below it. After a promotion, a mirror's
+//! hold keeps up to one `segment.bytes` for `mirror.hold.ms`.
 
 use std::time::Duration;
 

@@ -3,6 +3,17 @@
 //!
 //! Batches wait while a role entry is uncommitted, and only the role in the log decides whether
 //! they are accepted. So a leader with stale metadata can't splice two histories.
+//!
+//! A target that is older than the log changes nothing.
+//!
+//! In a fenced partition, the marker of a transaction that is not open there succeeds and takes no
+//! offset. A retry of a stored batch still gets its offset. Dead letters wait while a role refuses
+//! them.
+//!
+//! A log that becomes a mirror notes its own producers as forgotten, so they may continue with any
+//! sequence after a failback. The entry that completes a promotion forgets all producers, and keeps
+//! the aborted transactions. A checkpoint that is cut back to before that entry has the role
+//! `Promoting`, so a promotion whose entries are lost is repeated.
 
 use corelog_base::{MirrorRole, MirrorTarget};
 use corelog_cluster::MetadataImage;

@@ -1,4 +1,8 @@
 //! The read-only requests of a replica: fetches, offset lookups, and queries of producer state.
+//!
+//! A mirror's consumer may bring its offset and epoch from the source. So a mirror answers
+//! OffsetForLeaderEpoch with `i64::MAX`, and lets a fetch beyond its end wait. A promoted partition
+//! answers at least its promotion offset, for any epoch.
 
 use corelog_base::{LeaderEpoch, MirrorPartitionStatus, MirrorRole, NodeId, Offset, TimestampMs};
 use corelog_log::{BatchRead, Checkpoint, ReadPlan};

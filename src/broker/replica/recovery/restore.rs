@@ -1,5 +1,9 @@
 //! Restores a partition at startup: its offsets and leader epochs, and its producer state from the
 //! checkpoint and the journal.
+//!
+//! If a crash has lost an abort marker that the checkpoint includes, the marker is written again.
+//! If a replayed entry opens a transaction whose commit marker is lost, its coordinator sends the
+//! marker again.
 
 use corelog_base::{
     EntryKind, LeaderEpoch, LogIndex, LogStartEntry, NodeId, Offset, ProducerEpoch, ProducerId,

@@ -1,5 +1,7 @@
 //! The rules by which a leader drops uploaded records ahead of their local retention, because a
 //! replica's disk is low. `core/tier/low_disk.rs` chooses and requests the records.
+//!
+//! The leader's last conclusive check of the owner tokens must have passed.
 
 use std::time::Duration;
 

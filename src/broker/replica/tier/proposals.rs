@@ -4,6 +4,14 @@
 //! commits them in order, or ends the leadership. So DeleteRecords and retention never wait for an
 //! upload's entry, and can't starve it. Only the uploader builds on the committed state, and so
 //! waits while the rows are changing.
+//!
+//! A leader without a state begins one at its local start, which replaces the rows on all replicas.
+//! That is safe, because a replica that has lost its checkpoint replays the journal, or is corrupt
+//! and proposes nothing.
+//!
+//! An empty mirror fills its log up to its source's start, and trims those fillers, which raises
+//! the origin too. If a restart prevents that trim, the older objects may go once retention or
+//! `--follow-deletes` moves the topic start. An object with only such fillers may stay for ever.
 
 use corelog_base::{LogStartEntry, Offset};
 use corelog_partition::ControlSections;

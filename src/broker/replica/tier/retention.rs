@@ -7,6 +7,13 @@
 //! | the local start | `local.retention.*` | verified objects, the last record |
 //! | the local start | a low disk (`early_drop.rs`) | verified objects |
 //! | the topic start | `remote.log.delete.on.disable` | the local start, reverse mirroring |
+//!
+//! Objects count as verified only at the current location. For local retention, a segment's age
+//! counts from the earliest creation of a later segment, and a segment from the future is rolled.
+//! Replicas roll by the local limits, but not below 1 MiB or the retention check interval.
+//!
+//! Inside the bucket, the topic start moves at most every 30 s. A full disk releases the mirror
+//! hold only for a move that frees local records.
 
 use corelog_base::{Monotonic, Offset, TimestampMs};
 use corelog_log::{LocalRetention, RetentionTimes, TieredRetention};

@@ -1,4 +1,7 @@
 //! Applies `retention.ms` and `retention.bytes` to the rows of a tier state.
+//!
+//! Cut rows don't count towards `retention.bytes`, nor do segments that begin below the uploaded
+//! end. An index row whose object is unreadable expires as a whole.
 
 use std::borrow::Cow;
 

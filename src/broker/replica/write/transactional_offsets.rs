@@ -1,4 +1,7 @@
 //! Checks whether a consumer group's offsets may join a transaction in this partition.
+//!
+//! Such offsets never travel between nodes. A listener accepts them only on the node that leads the
+//! group's partition.
 
 use corelog_coordinator::{Error, ProducerIdAndEpoch};
 use corelog_partition::{ProducerTransactionStatus, TransactionVerification};

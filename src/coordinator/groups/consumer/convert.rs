@@ -1,6 +1,8 @@
 //! Serves classic members in a consumer group (KIP-848), and converts a live group between the two
 //! protocols. It is upgraded when the first member of the new protocol joins, and downgraded when
 //! the last one leaves.
+//!
+//! A request is validated before the group is converted, so a refused request changes nothing.
 
 use bytes::Bytes;
 use corelog_base::CollectTree;

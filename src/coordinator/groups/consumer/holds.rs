@@ -3,6 +3,13 @@
 //! A heartbeat is held only if its member has exactly its assignment and its epoch. The first
 //! change of either ends the hold. Holds are not stored: when the host drops a coordinator, it
 //! replies to them itself.
+//!
+//! A hold also ends after one heartbeat interval, or with the member's next heartbeat. It lasts at
+//! most half of the difference between session timeout and interval, half of
+//! `connections.max.idle.ms`, and 30 s. A member that is removed or replaced gets an error.
+//!
+//! A commit that crosses a push has an older epoch. Like any such commit, it counts if the member
+//! has had all its partitions since that epoch (KIP-1251). Otherwise it gets STALE_MEMBER_EPOCH.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Runs one seed: a few seconds without a fault, a long time with it, and the recovery.
+//!
+//! The first health command runs 4 s after the fault begins. Half of the runs measure each node's
+//! memory at the end of the fault.
 
 use std::rc::Rc;
 use std::time::Duration;

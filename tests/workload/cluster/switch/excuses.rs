@@ -2,6 +2,14 @@
 //!
 //! The scope of an excuse comes from the steps and faults of the run. The command's output can only
 //! narrow it: most anomalies must also have been named.
+//!
+//! After a planned switch, the new primary may keep older records. For a setting that a failover
+//! kept from the standby, a warning suffices.
+//!
+//! After a failover, each setting and offset is one of the last 14 s, or after a fault one since
+//! the last switch. A pair that was at rest loses only what the plan named, or warns that a fault
+//! has lost the last comparison. Before that, `status` must name each topic, and call no group safe
+//! that lacks an offset.
 
 use corelog_base::{Monotonic, Offset, PartitionIndex};
 use corelog_client::{OffsetAndMetadata, TopicPartition};

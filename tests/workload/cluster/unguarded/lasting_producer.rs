@@ -2,6 +2,8 @@
 //!
 //! The transactional one acts like librdkafka: it uses the older protocol, and keeps its epoch
 //! after an abort. So only a marker separates its aborted records from its next commit.
+//!
+//! That producer is restarted only after a restore, or after a recovery below feature level 8.
 
 use std::time::Duration;
 

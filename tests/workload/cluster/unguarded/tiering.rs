@@ -1,5 +1,13 @@
 //! The bucket and the tiered topics that a third of the seeds have, and the steps that concern
 //! them.
+//!
+//! Objects have 1 to 64 KiB. The bucket is away, slow or hangs. It reorders requests, fails after
+//! storing, applies failed requests late or twice, and lists short or empty pages. In a tenth of
+//! these seeds it loses or corrupts objects. The operator stops uploads, turns tiering off and on,
+//! and runs `tier claim`.
+//!
+//! No upload may give a key other bytes than it has had. The records of a lost object are excused,
+//! but health must name the command after which the rest is readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -3,6 +3,9 @@
 //!
 //! Latencies are counted in flushes. A batch waits for the frame in flight and for its own, and
 //! each of the two may wait for a piece of background work. So four flushes are the aim.
+//!
+//! The tests bound the producers' p99 on an NVMe disk, a network volume and a hard disk. They cover
+//! 1 and 16 cores, three nodes, a step in the load, a disk that slows down, and a write that hangs.
 
 mod background;
 mod node;
