@@ -13,9 +13,7 @@ use corelog_coordinator::groups::{
     ClassicGroupDescription, ConsumerGroupDescription, GroupRequest, MemberClient,
     ShareGroupDescription, StreamsGroupDescription, TaskAssignment, TopicPartitions, Topology,
 };
-use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, Result, coordinator_requests,
-};
+use corelog_coordinator::{CoordinatorKind, Error, Result, coordinator_requests};
 use corelog_wire::kafka::internal::ConsumerProtocolAssignment;
 use serde::{Deserialize, Serialize};
 

@@ -14,7 +14,7 @@ use crate::api::admin::{AdminReply, AdminRequest};
 use crate::metadata::retry;
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::shard::Shard;
-use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::message::METADATA_CORE;
 use crate::step::shard_requests;
 use crate::{Error, Result};
 

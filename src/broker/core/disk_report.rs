@@ -16,7 +16,7 @@ use super::transport::FramePriority;
 use crate::api::PartitionSize;
 use crate::remote::{Call, Frame};
 use crate::status::report::DiskReport;
-use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::message::METADATA_CORE;
 use crate::step::shard_requests;
 use crate::view::View;
 

@@ -10,7 +10,6 @@ use corelog_cluster::core_of;
 use super::{Core, peers};
 use crate::api::{InspectionResult, ReplicaInspection};
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 
 /// How long to wait for the result of an inspection. Each node responds from memory.

@@ -36,7 +36,7 @@ use crate::metadata::quorum_read::{
 };
 use crate::remote::{PeerRequest, PeerResponse};
 use crate::replica::{DeletionPermit, DeletionPlan};
-use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::message::{METADATA_CORE, ShardReply};
 use crate::step::shard_requests;
 use crate::{Error, Result};
 

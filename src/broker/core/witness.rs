@@ -15,7 +15,7 @@ use super::peers;
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::replication::controller_move::ControllerMove;
 use crate::status::witness::{MergedWitnessReports, WitnessReport};
-use crate::step::message::{METADATA_CORE, MeshMessage, ReplyTo, ShardReply, ShardRequest};
+use crate::step::message::{METADATA_CORE, MeshMessage, ReplyTo, ShardReply};
 use crate::step::shard_requests;
 
 /// The pause between two rounds of witness requests. A node must also be unreachable for this long

@@ -8,7 +8,7 @@ use corelog_cluster::{
 };
 
 use super::config_file;
-use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::admin::AdminRequest;
 use crate::api::{QuorumStatus, admin_requests};
 use crate::core::{controller, ensure_name_lease, wait_for_permit};
 use crate::{Broker, Error, Outcomes, Result};

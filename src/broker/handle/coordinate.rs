@@ -12,7 +12,6 @@ use corelog_coordinator::{
 };
 use corelog_rt::Credit;
 
-use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{Leadership, PartitionKey, TransactionVerification, admin_requests};
 use crate::core::{peers, remote_leader, route};
 use crate::remote::{PeerRequest, PeerResponse};

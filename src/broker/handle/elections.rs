@@ -10,7 +10,6 @@ use crate::Broker;
 use crate::api::PartitionKey;
 use crate::core::{preferred_election, witness};
 use crate::replication::transfer;
-use crate::view::routing;
 
 /// How long one change of a partition's leader may delay responses on one core. The elections after
 /// the loss of a node that led a thousand partitions end within this time.

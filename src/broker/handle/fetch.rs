@@ -31,7 +31,7 @@ use crate::api::{
 };
 use crate::core::{Core, FetcherState, change_watches, route};
 use crate::fetch::{CursorSet, PlannedRead, ReadAllowance, WaitDecision};
-use crate::step::message::{ShardFetchRequest, ShardRead, ShardReply, ShardRequest};
+use crate::step::message::{ShardFetchRequest, ShardRead};
 use crate::step::shard_requests;
 use crate::step::watch::{WatchChange, WatchId, WatchRequest};
 use crate::{Broker, Error, Outcomes, Result};

@@ -6,14 +6,13 @@ use std::time::Duration;
 use corelog_base::{GroupId, NodeId, Offset, OffsetNumbering, RaftMember, TypedRequest};
 use corelog_cluster::{CallerIdentity, LEVEL_OF_OFFSET_JUMPS, SurvivingReplica, core_of};
 
-use crate::api::admin::{AdminReply, AdminRequest};
+use crate::api::admin::AdminRequest;
 use crate::api::{
     InspectionResult, PartitionKey, RemainingReplica, ReplicaInspection, admin_requests,
 };
 use crate::core::{inspect, peers};
 use crate::remote::{Call, PeerRequest, PeerResponse};
 use crate::repair::leaderless::{LeaderlessPartition, inspection_at_level_4};
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 use crate::{Broker, Error, Result};
 

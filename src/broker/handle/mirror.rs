@@ -9,7 +9,7 @@ use corelog_base::{CoreId, MirrorPartitionStatus, Offset};
 use super::produce::{PartIndexes, SubmittedProduce, write_refusal};
 use crate::api::{MirrorHolder, MirrorLogRange, MirrorPart, PartitionKey, TrimPart};
 use crate::core::{route, scatter};
-use crate::step::message::{ShardMirrorRequest, ShardReply, ShardRequest};
+use crate::step::message::{ShardMirrorRequest, ShardRequest};
 use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes};
 

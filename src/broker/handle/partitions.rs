@@ -10,7 +10,6 @@ use crate::api::{
 };
 use crate::core::{SCATTER_WAIT_MAX, peers, remote_leader, scatter, wait_for_permit};
 use crate::remote::{PeerRequest, PeerResponse};
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes, Result};
 

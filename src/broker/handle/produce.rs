@@ -13,7 +13,7 @@ use crate::api::{ProduceRequest, ProducedBatch};
 use crate::core::{Core, route, store_outcomes};
 use crate::sample::RequestTiming;
 use crate::status::findings::{Finding, FindingKind, FindingSubject};
-use crate::step::message::{ShardProduceRequest, ShardReply, ShardRequest};
+use crate::step::message::{ShardProduceRequest, ShardReply};
 use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes};
 

@@ -5,7 +5,6 @@ use corelog_base::{NodeId, TopicId};
 
 use crate::api::{Leadership, PartitionKey, PartitionRoute};
 use crate::core::witness;
-use crate::view::routing;
 use crate::{Broker, RouteChanges};
 
 impl Broker {

@@ -7,7 +7,6 @@ use corelog_rt::BoxFuture;
 
 use crate::core::SCATTER_WAIT_MAX;
 use crate::core::tier::{init, owner};
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 use crate::{Broker, TierCheck, TierCheckProgress, TierCommandError};
 

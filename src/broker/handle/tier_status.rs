@@ -5,7 +5,6 @@ use corelog_base::{ColdSort, CoreId};
 use crate::core::SCATTER_WAIT_MAX;
 use crate::core::tier::status::collect_status;
 use crate::status::tier::TierStatus;
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 use crate::{Broker, BucketCounters, Result};
 

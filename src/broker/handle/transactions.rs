@@ -3,7 +3,6 @@
 use crate::api::items::TransactionStatusItem;
 use crate::api::{MarkerPart, ProducerTransactionStatus, TransactionStatusPart};
 use crate::core::{scatter, write_markers};
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 use crate::{Broker, Outcomes};
 

@@ -3,12 +3,9 @@
 use corelog_base::{
     GroupId, LogIndex, MirrorPartitionStatus, Monotonic, NodeId, Offset, typed_requests,
 };
-use corelog_coordinator::CoordinatorReply;
 
 use super::low_disk::{LowDiskRequest, SpaceReport};
-use super::message::{
-    ShardCoordinatorRequest, ShardFetchRequest, ShardProduceRequest, ShardReply, ShardRequest,
-};
+use super::message::{ShardFetchRequest, ShardProduceRequest, ShardReply, ShardRequest};
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::items::{EpochLookupItem, ListOffsetItem, TransactionStatusItem, TrimItem};
 use crate::api::{

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::TypedRequest;
-use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes, admin_requests};
+use corelog_broker::{AdminRequest, Error, Outcomes, admin_requests};
 use corelog_cluster::{Error as PlanError, ErrorKind, TopicSpec, check_topic_name};
 use corelog_wire::kafka::ErrorCode;
 

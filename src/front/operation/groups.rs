@@ -5,12 +5,9 @@ use std::time::Duration;
 use corelog_base::TypedRequest;
 use corelog_broker::{Broker, PartitionKey};
 use corelog_coordinator::groups::{
-    ConsumerHeartbeat, GroupReply, GroupRequest, MemberClient, MemberHeartbeatResult, TopicViewer,
+    ConsumerHeartbeat, GroupRequest, MemberClient, MemberHeartbeatResult, TopicViewer,
 };
-use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, coordinator_requests,
-    group_requests,
-};
+use corelog_coordinator::{CoordinatorKind, Error, coordinator_requests, group_requests};
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 

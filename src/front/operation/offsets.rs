@@ -5,8 +5,8 @@ use corelog_broker::Broker;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
-    CommitPartition, CommitTopic, FetchedOffset, FetchedTopicOffsets, GroupReply, GroupRequest,
-    MemberIdentity, OffsetFetchParams,
+    CommitPartition, CommitTopic, FetchedOffset, FetchedTopicOffsets, MemberIdentity,
+    OffsetFetchParams,
 };
 use corelog_wire::kafka::ErrorCode;
 

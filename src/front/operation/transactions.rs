@@ -6,14 +6,13 @@ use corelog_base::{PartitionIndex, ProducerEpoch, ProducerId, TypedRequest};
 use corelog_broker::{
     Broker, PartitionKey, ProducerTransactionStatus, TransactionStatusPart, TransactionVerification,
 };
-use corelog_coordinator::groups::{self, OffsetCommitParams, TransactionalCommit};
+use corelog_coordinator::groups::{OffsetCommitParams, TransactionalCommit};
 use corelog_coordinator::transactions::{
     AddPartitionsParams, EndTxnParams, InitProducerParams, TxnPartitionSet, TxnProtocol, TxnReply,
     TxnRequest, VerifyPartitionsParams,
 };
 use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error, ProducerIdAndEpoch,
-    coordinator_requests, txn_requests,
+    CoordinatorKind, Error, ProducerIdAndEpoch, coordinator_requests, txn_requests,
 };
 use corelog_wire::kafka::ErrorCode;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminReply, AdminRequest, Broker, Error as BrokerError, admin_requests};
+use corelog_broker::{Broker, Error as BrokerError, admin_requests};
 
 use crate::cores::plan::NodePlan;
 use crate::error::{Context, Error};

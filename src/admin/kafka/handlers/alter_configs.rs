@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_broker::{AdminRequest, admin_requests};
+use corelog_broker::admin_requests;
 use corelog_cluster::{
     AclOperation, ConfigChange, ConfigOperation, ConfigResource, find_duplicates,
 };

@@ -6,7 +6,7 @@
 //! the controller in a peer message of kind 23, and the controller authorizes them again.
 
 use corelog_base::{MirrorPartitionStatus, MirrorTarget, TopicId};
-use corelog_broker::{AdminRequest, Error, admin_requests};
+use corelog_broker::{Error, admin_requests};
 use corelog_cluster::AclOperation::{Alter, ClusterAction};
 use corelog_cluster::{MirrorRequest, ResourceType};
 use corelog_front::Reply;

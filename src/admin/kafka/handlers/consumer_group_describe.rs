@@ -2,7 +2,7 @@
 
 use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
-    ConsumerGroupDescription, ConsumerMemberDescription, GroupReply, GroupRequest, TopicPartitions,
+    ConsumerGroupDescription, ConsumerMemberDescription, TopicPartitions,
 };
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::authorized_operations;

@@ -1,7 +1,7 @@
 //! CreatePartitions: adds partitions to existing topics.
 
 use corelog_base::NodeId;
-use corelog_broker::{AdminRequest, admin_requests};
+use corelog_broker::admin_requests;
 use corelog_cluster::{NewPartitions, find_duplicates};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};

@@ -1,7 +1,7 @@
 //! CreateTopics.
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_broker::{AdminReply, AdminRequest, CreatedTopic, admin_requests};
+use corelog_broker::{CreatedTopic, admin_requests};
 use corelog_cluster::{AclOperation, DescribedConfig, ResourceType, TopicSpec, find_duplicates};
 use corelog_front::Reply;
 use corelog_front::RequiredAcls;

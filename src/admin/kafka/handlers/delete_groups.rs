@@ -1,7 +1,6 @@
 //! DeleteGroups.
 
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::GroupRequest;
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::{reply_error_code, send_group_request};
 use corelog_front::kafka::handlers::share_group::describe_share_group;

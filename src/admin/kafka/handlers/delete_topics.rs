@@ -1,7 +1,7 @@
 //! DeleteTopics, by name or by id.
 
 use corelog_base::TopicId;
-use corelog_broker::{AdminRequest, Error, admin_requests};
+use corelog_broker::{Error, admin_requests};
 use corelog_cluster::find_duplicates;
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};

@@ -1,7 +1,7 @@
 //! DescribeGroups: classic groups.
 
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{ClassicGroupDescription, GroupReply, GroupRequest};
+use corelog_coordinator::groups::ClassicGroupDescription;
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::authorized_operations;
 use corelog_front::kafka::handlers::groups::send_group_request;

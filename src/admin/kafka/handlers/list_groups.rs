@@ -1,10 +1,8 @@
 //! ListGroups: the groups that this broker coordinates.
 
 use corelog_cluster::ResourceType;
-use corelog_coordinator::groups::{GroupOverview, GroupReply, GroupRequest, ListGroupsFilter};
-use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest, coordinator_requests, group_requests,
-};
+use corelog_coordinator::groups::{GroupOverview, ListGroupsFilter};
+use corelog_coordinator::{CoordinatorKind, coordinator_requests, group_requests};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_to_local_coordinators;
 use corelog_front::kafka::{KafkaCall, MalformedRequest};

@@ -3,12 +3,9 @@
 use corelog_base::ProducerId;
 use corelog_cluster::ResourceType;
 use corelog_coordinator::transactions::{
-    DescribeTxnParams, ListTxnsFilter, TXN_STATE_NAMES, TxnDescription, TxnOverview, TxnReply,
-    TxnRequest,
+    DescribeTxnParams, ListTxnsFilter, TXN_STATE_NAMES, TxnDescription, TxnOverview,
 };
-use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest, coordinator_requests, txn_requests,
-};
+use corelog_coordinator::{CoordinatorKind, coordinator_requests, txn_requests};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_to_local_coordinators;
 use corelog_front::kafka::{KafkaCall, MalformedRequest};

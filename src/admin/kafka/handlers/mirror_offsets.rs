@@ -7,7 +7,7 @@ use corelog_base::{Offset, TypedRequest};
 use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, ResourceType};
 use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
-    GroupReply, GroupRequest, MirrorGroupView, MirrorWrite, NoteChange, OffsetChange,
+    GroupRequest, MirrorGroupView, MirrorWrite, NoteChange, OffsetChange,
 };
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_group_request;

@@ -1,7 +1,7 @@
 //! MirrorPair: changes and describes the patterns, exclusions and source settings of mirrors.
 
 use corelog_base::{MirrorExclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
-use corelog_broker::{AdminRequest, Error, admin_requests};
+use corelog_broker::{Error, admin_requests};
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Describe};
 use corelog_cluster::{
     LEVEL_OF_MIRROR_FACTS, MirrorRequest, PAIR_PATTERNS_BYTES_MAX, ResourceType,

@@ -1,7 +1,7 @@
 //! OffsetDelete.
 
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{DeleteOffsets, GroupRequest};
+use corelog_coordinator::groups::DeleteOffsets;
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_group_request;
 use corelog_front::kafka::{KafkaCall, MalformedRequest};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_broker::{AdminRequest, Error, admin_requests};
+use corelog_broker::{Error, admin_requests};
 use corelog_cluster::{POLICY_PARTS_MAX, PolicyRequest};
 use corelog_front::kafka::handlers::admin::change_metadata;
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::{NodeId, PartitionIndex};
-use corelog_broker::{AdminRequest, admin_requests};
+use corelog_broker::admin_requests;
 use corelog_cluster::{MoveReason, NodeState, PartitionMove, PartitionRegistration, Reassignment};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};

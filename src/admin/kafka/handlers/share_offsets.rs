@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use corelog_base::{Offset, TopicId};
 use corelog_cluster::ResourceType;
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::GroupRequest;
 use corelog_coordinator::shares::{ShareStateReply, ShareStateRequest};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::groups::send_group_request;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use corelog_base::NodeId;
-use corelog_broker::{AdminRequest, Error, admin_requests};
+use corelog_broker::{Error, admin_requests};
 use corelog_cluster::NodeState;
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::admin::change_metadata;

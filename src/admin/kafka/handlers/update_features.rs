@@ -1,6 +1,6 @@
 //! UpdateFeatures. Only the cluster's feature level and the scope of ACLs can change.
 
-use corelog_broker::{AdminRequest, Error, admin_requests};
+use corelog_broker::{Error, admin_requests};
 use corelog_cluster::{ACL_SCOPE_FEATURE, AclScope, ErrorKind, LEVEL_FEATURE};
 use corelog_front::Reply;
 use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};

@@ -17,7 +17,6 @@ use corelog_coordinator::CoordinatorEvent;
 use corelog_coordinator::shares::{DeadLetter, DeadLetters, SharePartitionKey};
 
 use super::markers::notify_coordinator;
-use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::{PartitionKey, admin_requests};
 use crate::coordinators::{DeadLetterDestination, OriginalBatches, partition_label};
 use crate::core::controller;

@@ -10,7 +10,6 @@ use corelog_tier::{Bucket, ListDepth, OWNER_DIRECTORY, owner_key, parse_owner_ke
 use super::requests::{BucketListing, delete_keys};
 use super::retries::with_retries;
 use crate::TierCommandError;
-use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::admin_requests;
 use crate::core::controller::send_admin_request;
 use crate::core::core::Core;

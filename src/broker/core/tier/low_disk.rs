@@ -19,7 +19,6 @@ use crate::core::transport::FramePriority;
 use crate::remote::{Call, Frame};
 use crate::status::tier_owner::{Ownership, PrefixUse};
 use crate::step::low_disk::{DropEnds, LowDiskRequest, SpaceReport};
-use crate::step::message::{ShardReply, ShardRequest};
 use crate::step::shard_requests;
 use crate::view::View;
 

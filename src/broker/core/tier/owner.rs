@@ -13,7 +13,7 @@ use corelog_tier::Bucket;
 use super::cluster_prefix::{ClusterPrefix, PrefixResult};
 use crate::core::core::Core;
 use crate::status::tier_owner::{OwnerCheck, OwnerStatus, OwnerTask, Ownership};
-use crate::step::message::{METADATA_CORE, ShardReply, ShardRequest};
+use crate::step::message::METADATA_CORE;
 use crate::step::shard_requests;
 
 /// How often a task looks whether this node has become the controller, or has ceased to be.

@@ -2,7 +2,7 @@
 //! many.
 
 use corelog_coordinator::transactions::{
-    AddPartitionsParams, TxnPartitionSet, TxnProtocol, TxnReply, TxnRequest, VerifyPartitionsParams,
+    AddPartitionsParams, TxnPartitionSet, TxnProtocol, VerifyPartitionsParams,
 };
 use corelog_coordinator::{ProducerIdAndEpoch, txn_requests};
 use corelog_wire::kafka::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::TypedRequest;
-use corelog_broker::{AdminReply, AdminRequest, Outcomes};
+use corelog_broker::{AdminRequest, Outcomes};
 
 use super::super::call::KafkaCall;
 

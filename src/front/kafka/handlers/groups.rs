@@ -2,8 +2,8 @@
 
 use corelog_base::{RequestEnum, TypedRequest};
 use corelog_broker::PartitionKey;
-use corelog_coordinator::groups::{GroupReply, GroupRequest, MemberIdentity};
-use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest, Error};
+use corelog_coordinator::groups::{GroupRequest, MemberIdentity};
+use corelog_coordinator::{CoordinatorKind, CoordinatorRequest, Error};
 use corelog_wire::kafka::ErrorCode;
 
 use super::super::call::KafkaCall;

@@ -1,7 +1,7 @@
 //! Heartbeat of a member of a classic group.
 
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{ClassicHeartbeat, GroupRequest};
+use corelog_coordinator::groups::ClassicHeartbeat;
 use corelog_wire::kafka::{HeartbeatRequest, HeartbeatResponse};
 
 use super::super::call::{KafkaCall, MalformedRequest};

@@ -4,9 +4,7 @@
 use bytes::Bytes;
 use corelog_coordinator::group_requests;
 use corelog_coordinator::group_requests::JoinReply;
-use corelog_coordinator::groups::{
-    GroupReply, GroupRequest, JoinCapabilities, JoinGroupParams, JoinGroupResult,
-};
+use corelog_coordinator::groups::{JoinCapabilities, JoinGroupParams, JoinGroupResult};
 use corelog_wire::kafka::{
     ErrorCode, JoinGroupRequest, JoinGroupResponse, JoinGroupResponseMember,
 };

@@ -1,7 +1,7 @@
 //! LeaveGroup: one member, or since version 3 many.
 
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{GroupRequest, LeaveGroupParams, MemberToRemove};
+use corelog_coordinator::groups::{LeaveGroupParams, MemberToRemove};
 use corelog_wire::kafka::{
     ErrorCode, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity,
 };

@@ -2,7 +2,7 @@
 
 use corelog_base::{LeaderEpoch, Offset};
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{CommitPartition, GroupRequest, OffsetCommitParams};
+use corelog_coordinator::groups::{CommitPartition, OffsetCommitParams};
 use corelog_wire::kafka::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,

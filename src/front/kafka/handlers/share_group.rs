@@ -1,8 +1,6 @@
 //! ShareGroupHeartbeat and ShareGroupDescribe (KIP-932).
 
-use corelog_coordinator::groups::{
-    GroupReply, GroupRequest, ShareGroupDescription, ShareHeartbeat, ShareMemberDescription,
-};
+use corelog_coordinator::groups::{ShareGroupDescription, ShareHeartbeat, ShareMemberDescription};
 use corelog_coordinator::{Error, group_requests};
 use corelog_wire::kafka::{
     DescribedShareGroup, ErrorCode, ShareGroupDescribeAssignment, ShareGroupDescribeMember,

@@ -10,9 +10,7 @@ use corelog_coordinator::shares::{
     AcknowledgeParams, AcknowledgedRange, ConnectionId, SharePartitionKey, ShareStateReply,
     ShareStateRequest,
 };
-use corelog_coordinator::{
-    CoordinatorKind, CoordinatorReply, CoordinatorRequest, coordinator_requests,
-};
+use corelog_coordinator::{CoordinatorKind, coordinator_requests};
 use corelog_wire::kafka::{AcknowledgementBatch, Array, ErrorCode};
 
 use super::super::call::KafkaCall;

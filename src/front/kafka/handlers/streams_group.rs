@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::CollectTree;
-use corelog_broker::{AdminReply, AdminRequest, admin_requests};
+use corelog_broker::admin_requests;
 use corelog_cluster::{StreamsSettings, TopicSpec};
 use corelog_coordinator::groups::{
-    EndpointPartitions, GroupReply, GroupRequest, InternalTopic, StreamsCondition,
-    StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult, StreamsMemberDescription,
-    StreamsTask, Subtopology, TaskAssignment, Topology, task_ids,
+    EndpointPartitions, InternalTopic, StreamsCondition, StreamsGroupDescription, StreamsHeartbeat,
+    StreamsHeartbeatResult, StreamsMemberDescription, StreamsTask, Subtopology, TaskAssignment,
+    Topology, task_ids,
 };
 use corelog_coordinator::{Error, group_requests};
 use corelog_wire::kafka::{

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{GroupReply, GroupRequest, SyncGroupParams};
+use corelog_coordinator::groups::SyncGroupParams;
 use corelog_wire::kafka::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use super::super::call::{KafkaCall, MalformedRequest};

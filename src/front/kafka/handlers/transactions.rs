@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn and EndTxn.
 
-use corelog_coordinator::transactions::{AddPartitionsParams, TxnProtocol, TxnRequest};
+use corelog_coordinator::transactions::{AddPartitionsParams, TxnProtocol};
 use corelog_coordinator::txn_requests;
 use corelog_wire::kafka::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, EndTxnRequest, EndTxnResponse, ErrorCode,

@@ -2,7 +2,7 @@
 
 use corelog_base::{LeaderEpoch, Offset, TopicId};
 use corelog_coordinator::group_requests;
-use corelog_coordinator::groups::{CommitPartition, GroupRequest, OffsetCommitParams};
+use corelog_coordinator::groups::{CommitPartition, OffsetCommitParams};
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::META_BYTES_MAX;
 use corelog_wire::native::groups::{

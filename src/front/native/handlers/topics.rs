@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::TypedRequest;
-use corelog_broker::{AdminReply, AdminRequest, Error, Outcomes, admin_requests};
+use corelog_broker::{AdminRequest, Error, Outcomes, admin_requests};
 use corelog_cluster::{TopicImage, TopicSpec};
 use corelog_wire::native::v1::{
     CreateTopicRequest, CreateTopicResponse, DeleteTopicRequest, DeleteTopicResponse,
