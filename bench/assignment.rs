@@ -49,6 +49,7 @@ pub(crate) fn assign_shared(
             });
         }
     }
+
     assignments
 }
 
@@ -94,6 +95,7 @@ mod tests {
             .iter()
             .map(|(leader, partitions)| (*leader, partitions.to_vec()))
             .collect();
+
         assert_eq!(assignments, expected);
     }
 
@@ -104,6 +106,7 @@ mod tests {
         check(assign_shared(&[&three], 1), &[(0, &[0, 1, 2])]);
         check(assign_shared(&[&three], 2), &[(0, &[0, 2]), (0, &[1])]);
         check(assign_shared(&[&single], 2), &[(0, &[0]), (0, &[0])]);
+
         let a = spans(0..2);
         let b = spans(2..3);
         check(assign_shared(&[&a, &b], 1), &[(0, &[0, 1]), (1, &[2])]);
@@ -111,6 +114,7 @@ mod tests {
             assign_shared(&[&a, &b], 3),
             &[(0, &[0]), (0, &[1]), (1, &[2])],
         );
+
         check(assign_exclusive(&[&single], 2), &[(0, &[0])]);
     }
 }

@@ -73,6 +73,7 @@ struct OperationSamples {
 /// `Io` if `dir` doesn't support direct I/O, or if loopback fails.
 pub fn measure_baseline(dir: &Path, stop: &StopSignal) -> Result<Baseline, Error> {
     clock::minimize_timer_slack();
+
     let samples = |name, bytes| OperationSamples {
         name,
         bytes,
@@ -92,6 +93,7 @@ pub fn measure_baseline(dir: &Path, stop: &StopSignal) -> Result<Baseline, Error
     );
     let mut reads = samples("read 1 MiB directly, 4 at a time", LARGE_BLOCK_BYTES);
     let mut stream = samples("send 1 MiB over loopback", LARGE_BLOCK_BYTES);
+
     let disk = DiskProbe::prewrite(dir)?;
     for _ in 0..ROUNDS {
         if stop.is_requested() {
@@ -113,6 +115,7 @@ pub fn measure_baseline(dir: &Path, stop: &StopSignal) -> Result<Baseline, Error
         stream.elapsed += time_loopback_sends(&mut stream.latencies)?;
         reads.elapsed += disk.time_reads(READS_PER_ROUND, &mut reads.latencies)?;
     }
+
     let operations = [small, large, trips, kafka, native, stream, reads];
     Ok(Baseline {
         lines: operations
@@ -140,6 +143,7 @@ fn time_round_trips(latencies: &mut LatencyHistogram) -> Result<Duration, Error>
     let io_error = || Error::io("echo over loopback");
     let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error())?;
     let address = listener.local_addr().map_err(io_error())?;
+
     // The echo thread ends when the stream is closed.
     std::thread::spawn(move || -> std::io::Result<()> {
         let (mut peer, _) = listener.accept()?;
@@ -150,9 +154,11 @@ fn time_round_trips(latencies: &mut LatencyHistogram) -> Result<Duration, Error>
             peer.write_all(&message)?;
         }
     });
+
     let mut stream = TcpStream::connect(address).map_err(io_error())?;
     stream.set_nodelay(true).map_err(io_error())?;
     let mut message = [7; ECHO_BYTES];
+
     let begin = clock::now();
     for _ in 0..REQUESTS_PER_ROUND {
         let start = clock::now();
@@ -160,6 +166,7 @@ fn time_round_trips(latencies: &mut LatencyHistogram) -> Result<Duration, Error>
         stream.read_exact(&mut message).map_err(io_error())?;
         histogram::record(latencies, clock::now().since(start));
     }
+
     Ok(clock::now().since(begin))
 }
 
@@ -169,23 +176,28 @@ fn time_loopback_sends(latencies: &mut LatencyHistogram) -> Result<Duration, Err
     let io_error = || Error::io("send over loopback");
     let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error())?;
     let address = listener.local_addr().map_err(io_error())?;
+
     let reader = std::thread::spawn(move || -> std::io::Result<()> {
         let (mut peer, _) = listener.accept()?;
         let mut block = vec![0; LARGE_BLOCK_BYTES];
         while peer.read(&mut block)? > 0 {}
         Ok(())
     });
+
     let mut stream = TcpStream::connect(address).map_err(io_error())?;
     let block = vec![7; LARGE_BLOCK_BYTES];
+
     let begin = clock::now();
     for _ in 0..SENDS_PER_ROUND {
         let start = clock::now();
         stream.write_all(&block).map_err(io_error())?;
         histogram::record(latencies, clock::now().since(start));
     }
+
     drop(stream);
     let read = reader.join().expect("the reader panicked");
     read.map_err(io_error())?;
+
     Ok(clock::now().since(begin))
 }
 
@@ -205,20 +217,24 @@ fn time_produce_requests(
         return Ok(Duration::ZERO);
     };
     let (mut socket, _) = codec.connect(&settings.target.security)?;
+
     let begin = clock::now();
     for _ in 0..REQUESTS_PER_ROUND {
         let start = clock::now();
         codec.send(&mut socket, start)?;
         socket.flush()?;
+
         let frame = loop {
             if let Some(frame) = socket.next_frame()? {
                 break frame;
             }
             socket.fill()?;
         };
+
         codec.decode_response(&mut socket, frame)?;
         histogram::record(latencies, clock::now().since(start));
     }
+
     Ok(clock::now().since(begin))
 }
 
@@ -264,6 +280,7 @@ mod tests {
         // The default temporary directory may be in memory, which has no direct I/O.
         let dir = tempfile::tempdir_in(std::env::current_exe().unwrap().parent().unwrap()).unwrap();
         let floor = measure_baseline(dir.path(), &StopSignal::default()).unwrap();
+
         assert_eq!(floor.lines.len(), 7);
         for line in &floor.lines {
             assert!(line.time_us.p50.is_some(), "{line:?}");
@@ -273,6 +290,7 @@ mod tests {
             );
         }
         assert!(dir.path().read_dir().unwrap().next().is_none());
+
         let stop = StopSignal::default();
         stop.request();
         assert!(

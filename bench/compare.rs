@@ -61,12 +61,14 @@ pub struct MetricComparison {
 pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Error> {
     let runs_a = StoredRun::read_all(a)?;
     let runs_b = StoredRun::read_all(b)?;
+
     let by_runs = runs_a.len() >= RUNS_MIN && runs_b.len() >= RUNS_MIN;
     let lines = if by_runs {
         compare_by_run(&runs_a, &runs_b)
     } else {
         compare_by_interval(&runs_a, &runs_b)?
     };
+
     let invalid_reasons = |side: &str, runs: &[StoredRun]| -> Vec<String> {
         let run_reasons = runs.iter().flat_map(StoredRun::invalid_reasons);
         run_reasons
@@ -84,6 +86,7 @@ pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Err
             "fewer than {RUNS_MIN} runs on a side: the intervals hold what varies within a run only"
         ));
     }
+
     let comparison = Comparison {
         verdict: overall_verdict(&lines, problems.first()),
         valid: problems.is_empty(),
@@ -97,12 +100,14 @@ pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Err
         warnings,
         lines,
     };
+
     if let Some(out) = out {
         files::create_dir(out)?;
         files::write_text(out, "compare.json", &files::to_json(&comparison)?)?;
         let page = render_comparison(&comparison, &runs_a, &runs_b);
         files::write_text(out, "report.html", &page)?;
     }
+
     Ok(comparison)
 }
 
@@ -116,6 +121,7 @@ fn compare_metric(
 ) -> MetricComparison {
     let EstimatePair { a, b, ratio } = estimates;
     let percent_change = |ratio: f64| (ratio - 1.0) * 100.0;
+
     let (if_higher, if_lower) = if more_is_better {
         ("better", "worse")
     } else {
@@ -126,6 +132,7 @@ fn compare_metric(
         (_, true) => format!("B is {if_lower}"),
         _ => "no difference shown".to_owned(),
     };
+
     MetricComparison {
         verdict: format!(
             "{conclusion}: {:+.1} % [{:+.1}, {:+.1}]",
@@ -149,6 +156,7 @@ fn compare_by_run(a: &[StoredRun], b: &[StoredRun]) -> Vec<MetricComparison> {
         values.collect()
     };
     let both_sides = |pointer: &str| Some((metric_values(a, pointer)?, metric_values(b, pointer)?));
+
     let mut lines = Vec::new();
     if let Some((a, b)) = both_sides("/rate_per_s") {
         lines.push(compare_metric(
@@ -158,6 +166,7 @@ fn compare_by_run(a: &[StoredRun], b: &[StoredRun]) -> Vec<MetricComparison> {
             resampling::compare_means(&a, &b),
         ));
     }
+
     for (key, name) in [("publish", "publish"), ("end_to_end", "end to end")] {
         for (percentile, _) in PERCENTILES {
             if let Some((a, b)) = both_sides(&format!("/{key}_latency_us/{percentile}")) {
@@ -171,6 +180,7 @@ fn compare_by_run(a: &[StoredRun], b: &[StoredRun]) -> Vec<MetricComparison> {
             }
         }
     }
+
     for (pointer, name) in [
         ("/longest_pause_ms", "longest pause"),
         ("/event_pause_ms/max", "longest pause after an event"),
@@ -180,6 +190,7 @@ fn compare_by_run(a: &[StoredRun], b: &[StoredRun]) -> Vec<MetricComparison> {
             lines.push(compare_metric(name.to_owned(), "ms", false, estimates));
         }
     }
+
     lines
 }
 
@@ -193,12 +204,14 @@ fn compare_by_interval(a: &[StoredRun], b: &[StoredRun]) -> Result<Vec<MetricCom
             runs.iter().flat_map(|run| select(run).to_vec()).collect();
         IntervalHistograms::new(&intervals)
     };
+
     /// Picks one latency's histograms from a run.
     type SelectHistograms = fn(&StoredRun) -> &[SparseHistogram];
     let selectors: [(&str, SelectHistograms); 2] = [
         ("publish", |run| &run.publish),
         ("end to end", |run| &run.end_to_end),
     ];
+
     let mut lines = Vec::new();
     for (name, select) in selectors {
         let a = histograms(a, select);
@@ -206,12 +219,14 @@ fn compare_by_interval(a: &[StoredRun], b: &[StoredRun]) -> Result<Vec<MetricCom
         if a.interval_count() < INTERVALS_MIN || b.interval_count() < INTERVALS_MIN {
             continue;
         }
+
         let samples = a.sample_count().min(b.sample_count());
         let reportable = PERCENTILES
             .iter()
             .filter(|(_, quantile)| has_enough_samples(samples, *quantile));
         let quantiles: Vec<f64> = reportable.clone().map(|(_, quantile)| *quantile).collect();
         let estimates = resampling::compare_percentiles(&a, &b, &quantiles);
+
         for ((percentile, _), estimate) in reportable.zip(estimates) {
             let micros = EstimatePair {
                 a: nanos_to_micros(estimate.a),
@@ -226,6 +241,7 @@ fn compare_by_interval(a: &[StoredRun], b: &[StoredRun]) -> Result<Vec<MetricCom
             ));
         }
     }
+
     if lines.is_empty() {
         let message = format!("both sides need {INTERVALS_MIN} seconds and 200 samples or more");
         return Err(Error::usage(message));
@@ -247,6 +263,7 @@ fn overall_verdict(lines: &[MetricComparison], invalid_reason: Option<&String>) 
     if let Some(reason) = invalid_reason {
         return format!("no verdict: {reason}");
     }
+
     let publish = lines.iter().rev();
     let mut publish = publish.filter(|line| {
         let names = ["publish p99", "publish p90", "publish p50"];
@@ -264,6 +281,7 @@ fn setting_differences(a: &[StoredRun], b: &[StoredRun]) -> Vec<String> {
     let (Some(a), Some(b)) = (a.first(), b.first()) else {
         return Vec::new();
     };
+
     let mut warnings = Vec::new();
     for section in ["settings", "durability"] {
         diff_json("", &a.result[section], &b.result[section], &mut warnings);
@@ -297,6 +315,7 @@ fn is_interleaved(a: &[StoredRun], b: &[StoredRun]) -> bool {
     let starts_b = b.iter().map(|run| (run.started_ms(), 'b'));
     let mut starts: Vec<_> = starts_a.chain(starts_b).collect();
     starts.sort_unstable();
+
     // If one side has more runs, its last ones can't alternate.
     let paired_count = 2 * a.len().min(b.len());
     starts
@@ -311,6 +330,7 @@ fn render_comparison(comparison: &Comparison, a: &[StoredRun], b: &[StoredRun]) 
     for warning in &comparison.warnings {
         body += &format!("<p class=\"bad\">{}</p>\n", escape_html(warning));
     }
+
     body += &format!(
         "<p>{}; {} runs of A, {} of B.</p>\n<table><tr><th></th><th>A</th><th>B</th>\
          <th>verdict</th></tr>\n",
@@ -331,6 +351,7 @@ fn render_comparison(comparison: &Comparison, a: &[StoredRun], b: &[StoredRun]) 
         );
     }
     body += "</table>\n";
+
     let merged = |runs: &[StoredRun], select: fn(&StoredRun) -> &[SparseHistogram]| {
         merge_histograms(runs.iter().flat_map(select))
     };
@@ -343,6 +364,7 @@ fn render_comparison(comparison: &Comparison, a: &[StoredRun], b: &[StoredRun]) 
         ("end to end B", &merged(b, end_to_end)),
     ]);
     body += &curves.to_svg();
+
     report::render_page("A against B", &body)
 }
 

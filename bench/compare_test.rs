@@ -25,25 +25,30 @@ fn write_run(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
     };
     let counts = [SharedStats::new(ProducerStats::new(window))];
     let mut totals = RunTotals::new(window, RecordFilter::AnyRun);
+
     for n in 0..SECONDS * REQUESTS_PER_S {
         let intended = window.begin + Duration::from_nanos(n * SECOND / REQUESTS_PER_S);
         let sent = RequestStart {
             intended,
             started: intended,
         };
+
         // Multiplying by a prime shuffles the latencies within a second.
         let rank = n * 7919 % REQUESTS_PER_S;
         let second = n / REQUESTS_PER_S;
         let latency =
             Duration::from_nanos((micros * 1000 + second * 100) * rank / REQUESTS_PER_S + 1000);
+
         let mut published = counts[0].lock();
         published.record_started(sent);
         published.record_acknowledged(sent, intended + latency);
         drop(published);
+
         if (n + 1) % REQUESTS_PER_S == 0 {
             totals.collect(intended, &counts, &[]);
         }
     }
+
     let mut settings = settings(ProduceRate::PerSecond(2.0 * REQUESTS_PER_S as f64));
     // 777 selects a run whose settings differ from those of the others.
     settings.load.size = if micros == 777 { 50 } else { 100 };
@@ -51,6 +56,7 @@ fn write_run(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
     facts.started_ms = started_ms;
     facts.measured = Duration::from_secs(SECONDS);
     facts.interrupted = interrupted;
+
     let outcome = RunOutcome::new(&settings, &totals, facts);
     files::create_dir(dir).unwrap();
     files::write_run(dir, &outcome, &totals, &Value::Null).unwrap();
@@ -73,6 +79,7 @@ fn one_run_of_each_is_compared_by_its_seconds() {
     write_run(&a, 1, 1000, false);
     write_run(&b, 2, 1300, false);
     write_run(&same, 3, 1000, false);
+
     let worse = compare(&a, &b, Some(dir.path())).unwrap();
     assert!(worse.valid);
     assert!(
@@ -81,6 +88,7 @@ fn one_run_of_each_is_compared_by_its_seconds() {
         worse.verdict
     );
     assert_p99_ratio(&worse, 1.3);
+
     let p50 = &worse.lines[0];
     assert_eq!(p50.name, "publish p50");
     assert!(
@@ -90,12 +98,14 @@ fn one_run_of_each_is_compared_by_its_seconds() {
     assert!(p50.ratio.low > 1.28 && p50.ratio.high < 1.32, "{p50:?}");
     // 20,000 samples are too few for the 99.99th percentile.
     assert!(worse.lines.iter().all(|line| line.name != "publish p99_99"));
+
     let equal = compare(&a, &same, None).unwrap();
     assert!(
         equal.verdict.contains("no difference shown"),
         "{}",
         equal.verdict
     );
+
     let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
     assert!(page.contains("publish B") && !page.contains("<script"));
     let json = std::fs::read_to_string(dir.path().join("compare.json")).unwrap();
@@ -112,6 +122,7 @@ fn five_runs_that_took_turns_are_compared_by_run() {
         write_run(&a.join(n.to_string()), 2 * n, 1000 + n, false);
         write_run(&b.join(n.to_string()), 2 * n + 1, 900 + n, false);
     }
+
     let comparison = compare(&a, &b, None).unwrap();
     assert_eq!((comparison.runs_a, comparison.runs_b), (5, 5));
     assert!(comparison.method.contains("over runs"));
@@ -124,10 +135,12 @@ fn five_runs_that_took_turns_are_compared_by_run() {
         comparison.verdict
     );
     assert_p99_ratio(&comparison, 0.9);
+
     let rate = &comparison.lines[0];
     assert_eq!(rate.name, "rate");
     // The last batch of each run is acknowledged after the window.
     assert!((rate.a.value - 5000.0).abs() < 1.0, "{rate:?}");
+
     // A now runs twice in a row, which causes a warning.
     write_run(&a.join("4"), 1, 1004, false);
     let comparison = compare(&a, &b, None).unwrap();
@@ -145,6 +158,7 @@ fn a_comparison_that_is_not_possible_reports_the_reason() {
     write_run(&a, 1, 1000, false);
     write_run(&stopped, 2, 1000, true);
     write_run(&other, 3, 777, false);
+
     let comparison = compare(&a, &stopped, None).unwrap();
     assert!(!comparison.valid);
     assert!(
@@ -152,10 +166,13 @@ fn a_comparison_that_is_not_possible_reports_the_reason() {
             .verdict
             .starts_with("no verdict: a run of B is not valid: interrupted")
     );
+
     let comparison = compare(&a, &other, None).unwrap();
     assert_eq!(comparison.warnings[0], "load/size differs: A 100, B 50");
+
     let nothing = compare(&a, dir.path().join("none").as_path(), None);
     assert!(nothing.is_err());
+
     std::fs::write(other.join("result.json"), "{\"format\": 99}").unwrap();
     let newer = compare(&a, &other, None).unwrap_err();
     assert!(newer.to_string().contains("newer version"), "{newer}");

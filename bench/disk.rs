@@ -42,6 +42,7 @@ impl DiskProbe {
     pub(crate) fn prewrite(dir: &Path) -> Result<Self, Error> {
         let path = dir.join(".bench.floor");
         let io_error = || Error::io(format!("write and flush {} directly", path.display()));
+
         // Root may measure in a directory that the service's user owns, so a symbolic link of this
         // name must not be followed.
         let _ = std::fs::remove_file(&path);
@@ -50,6 +51,7 @@ impl DiskProbe {
         options.custom_flags(O_DIRECT);
         let file = options.open(&path).map_err(io_error())?;
         std::fs::remove_file(&path).map_err(io_error())?;
+
         let buffer = vec![0x5a; BLOCK_BYTES_MAX + ALIGNMENT_BYTES];
         let aligned_start = buffer.as_ptr().align_offset(ALIGNMENT_BYTES);
         let disk = Self {
@@ -57,6 +59,7 @@ impl DiskProbe {
             buffer,
             aligned_start,
         };
+
         for position in (0..FILE_BYTES).step_by(BLOCK_BYTES_MAX) {
             let written = disk
                 .file
@@ -64,6 +67,7 @@ impl DiskProbe {
             written.map_err(io_error())?;
         }
         disk.file.sync_all().map_err(io_error())?;
+
         Ok(disk)
     }
 
@@ -101,11 +105,13 @@ impl DiskProbe {
         latencies: &mut LatencyHistogram,
     ) -> Result<Duration, Error> {
         let begin = clock::now();
+
         let read = |reader: usize| -> std::io::Result<LatencyHistogram> {
             let mut reader_latencies = new_histogram();
             let mut buffer = vec![0; BLOCK_BYTES_MAX + ALIGNMENT_BYTES];
             let aligned_start = buffer.as_ptr().align_offset(ALIGNMENT_BYTES);
             let block = &mut buffer[aligned_start..aligned_start + BLOCK_BYTES_MAX];
+
             for n in (reader..count).step_by(READER_THREADS) {
                 let start = clock::now();
                 let position = (n * BLOCK_BYTES_MAX % FILE_BYTES) as u64;
@@ -114,6 +120,7 @@ impl DiskProbe {
             }
             Ok(reader_latencies)
         };
+
         std::thread::scope(|scope| {
             let readers: Vec<_> = (0..READER_THREADS)
                 .map(|reader| scope.spawn(move || read(reader)))
@@ -128,6 +135,7 @@ impl DiskProbe {
             }
             Ok::<(), Error>(())
         })?;
+
         Ok(clock::now().since(begin))
     }
 }

@@ -93,6 +93,7 @@ impl DuringCommand {
                 }
                 clock::sleep_until(next_start.min(clock::now() + STOP_CHECK_INTERVAL));
             }
+
             let started = clock::now();
             let status = Command::new("sh")
                 .args(["-c", &self.command])
@@ -108,12 +109,14 @@ impl DuringCommand {
                 ended,
                 status,
             });
+
             let Some(period) = self.period else { break };
             // Skip the starts that were missed while the command ran.
             while next_start <= ended {
                 next_start = next_start + period;
             }
         }
+
         Ok(executions)
     }
 }
@@ -174,6 +177,7 @@ impl PauseSummary {
     pub(crate) fn from_events(events: &[CommandEvent]) -> Option<Self> {
         let mut pauses: Vec<f64> = events.iter().map(|event| event.pause_ms).collect();
         pauses.sort_by(f64::total_cmp);
+
         let percentile = |percent: usize| {
             let rank = (pauses.len() * percent).div_ceil(100).max(1);
             pauses.get(rank - 1).copied()
@@ -222,6 +226,7 @@ mod tests {
         slots.insert(4, slot(300));
         slots.insert(9, slot(70));
         slots.insert(19, slot(5000));
+
         let ms = Duration::from_millis;
         assert_eq!(longest_pause(&slots, ms(500), ms(1000)), ms(300));
         assert_eq!(longest_pause(&slots, ms(1000), ms(1500)), ms(70));

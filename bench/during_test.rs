@@ -28,6 +28,7 @@ fn a_pause_is_attributed_to_the_event_before_it() {
                 arrival
             }
         });
+
         let (outcome, dir) = measure(
             Some(respond_at),
             ProduceRate::PerSecond(1000.0),
@@ -42,9 +43,11 @@ fn a_pause_is_attributed_to_the_event_before_it() {
                 });
             },
         );
+
         let output = std::fs::read_to_string(dir.path().join("output")).unwrap();
         let address = outcome.settings.target.bootstrap[0].as_str();
         assert_eq!(output.lines().collect::<Vec<_>>(), [address; 2]);
+
         let [during, after] = outcome.events[..] else {
             panic!("{:?}", outcome.events);
         };
@@ -72,6 +75,7 @@ fn a_command_that_fails_or_takes_too_long_spoils_the_run() {
         assert_eq!(outcome.events.len(), 1);
         outcome.reasons.join("; ")
     };
+
     assert!(reasons("exit 7").contains("the command failed: exit status: 7"));
     assert!(reasons("sleep 1").contains("the command was not done"));
 }
@@ -81,6 +85,7 @@ fn the_client_driver_writes_every_request() {
     let (outcome, _dir) = measure(None, ProduceRate::PerSecond(1000.0), use_client_driver);
     assert_eq!(outcome.publish_latency_us.unwrap().samples, 400);
     assert_eq!(failed_request_count(&outcome), 0, "{:?}", outcome.counted);
+
     let refused = |change: fn(&mut RunSettings)| -> Error {
         let sink = SinkBroker::start(None).unwrap();
         let dir = tempfile::tempdir().unwrap();
@@ -89,6 +94,7 @@ fn the_client_driver_writes_every_request() {
         change(&mut settings);
         run(&settings, &[], &StopSignal::default(), &mut |_| {}).unwrap_err()
     };
+
     assert_eq!(refused(|s| s.mode = RunMode::Both).kind, ErrorKind::Usage);
     assert_eq!(
         refused(|s| s.load.rate = ProduceRate::Max).kind,

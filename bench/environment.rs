@@ -90,6 +90,7 @@ fn describe_kernel() -> Value {
 fn describe_cpu() -> Value {
     let info = read_trimmed("/proc/cpuinfo").unwrap_or_default();
     let cpufreq_dir = Path::new("/sys/devices/system/cpu/cpu0/cpufreq");
+
     let nodes = list_dir("/sys/devices/system/node");
     let nodes = nodes.iter().filter(|name| {
         let number = name.strip_prefix("node").unwrap_or_default();
@@ -101,6 +102,7 @@ fn describe_cpu() -> Value {
             (node.clone(), cpus.into())
         })
         .collect();
+
     json!({
         "model": find_field(&info, "model name"),
         "microcode": find_field(&info, "microcode"),
@@ -152,6 +154,7 @@ fn describe_network() -> Map<String, Value> {
         let sysfs_dir = Path::new("/sys/class/net").join(&device);
         let driver = fs::read_link(sysfs_dir.join("device/driver")).ok();
         let driver = driver.and_then(|path| Some(path.file_name()?.to_string_lossy().into_owned()));
+
         let description = json!({
             "driver": driver,
             "speed_mbit": read_trimmed(sysfs_dir.join("speed")),
@@ -181,6 +184,7 @@ fn describe_disk(dir: &Path) -> Value {
     let mount = find_mount(dir);
     let device = mount.as_ref().map(|mount| block_device_dir(&mount.device));
     let setting = |name: &str| read_trimmed(device.as_ref()?.join("queue").join(name));
+
     let flush = DiskProbe::prewrite(dir).ok().and_then(|disk| {
         let mut latencies = new_histogram();
         disk.time_flushes(FLUSH_BYTES, FLUSH_SAMPLES, &mut latencies)
@@ -188,6 +192,7 @@ fn describe_disk(dir: &Path) -> Value {
         let micros = |quantile: f64| latencies.value_at_quantile(quantile) as f64 / 1e3;
         Some(json!({ "samples": latencies.len(), "p50": micros(0.5), "p99": micros(0.99) }))
     });
+
     json!({
         "folder": dir.canonicalize().unwrap_or_else(|_| dir.to_owned()).display().to_string(),
         "file_system": mount.as_ref().map(|mount| mount.file_system.clone()),
@@ -232,11 +237,13 @@ struct MountInfo {
 fn find_mount(dir: &Path) -> Option<MountInfo> {
     let dir = dir.canonicalize().ok()?;
     let table = read_trimmed("/proc/self/mountinfo")?;
+
     let mounts = table.lines().filter_map(|line| {
         // A line reads `id parent major:minor root mount-point options … - type source options`.
         let (mount_fields, fs_fields) = line.split_once(" - ")?;
         let mount_fields: Vec<&str> = mount_fields.split(' ').collect();
         let fs_fields: Vec<&str> = fs_fields.split(' ').collect();
+
         let mount_point = Path::new(*mount_fields.get(4)?).to_owned();
         let mount = MountInfo {
             device: (*mount_fields.get(2)?).to_owned(),
@@ -247,6 +254,7 @@ fn find_mount(dir: &Path) -> Option<MountInfo> {
         dir.starts_with(&mount_point)
             .then_some((mount_point, mount))
     });
+
     let deepest = mounts.max_by_key(|(mount_point, _)| mount_point.components().count());
     deepest.map(|(_, mount)| mount)
 }
@@ -278,6 +286,7 @@ fn describe_container() -> Value {
     let path = group.lines().find_map(|line| line.strip_prefix("0::"));
     let path = path.unwrap_or("/").trim_start_matches('/');
     let sysfs_dir = Path::new("/sys/fs/cgroup").join(path);
+
     json!({
         "group": group,
         "cpu_max": read_trimmed(sysfs_dir.join("cpu.max")),
@@ -307,6 +316,7 @@ fn measure_hiccups() -> Option<LatencySummary> {
     // Use a separate thread, so that the caller's timer slack stays unchanged.
     let thread = std::thread::spawn(|| {
         clock::minimize_timer_slack();
+
         let mut delays = new_histogram();
         let mut deadline = clock::now();
         for _ in 0..HICCUP_SAMPLES {
@@ -314,6 +324,7 @@ fn measure_hiccups() -> Option<LatencySummary> {
             clock::sleep_until(deadline);
             histogram::record(&mut delays, clock::now().since(deadline));
         }
+
         LatencySummary::from_histogram(&delays)
     });
     thread.join().ok().flatten()
@@ -330,6 +341,7 @@ mod tests {
             let value = environment.pointer(pointer);
             assert!(value.is_some_and(|value| !value.is_null()), "{pointer}");
         };
+
         for pointer in [
             "/kernel/version",
             "/kernel/clock_source",

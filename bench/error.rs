@@ -105,6 +105,7 @@ impl From<corelog_client::Error> for Error {
             | ClientErrorKind::Record(_) => ErrorKind::Protocol,
             ClientErrorKind::Broker(_) | ClientErrorKind::Closed => ErrorKind::Refused,
         };
+
         Self::from_client(kind, error.mismatch(), error.to_string())
     }
 }
@@ -124,6 +125,7 @@ impl From<corelog_native::Error> for Error {
                 ErrorKind::Refused
             }
         };
+
         Self::from_client(kind, error.mismatch(), error.to_string())
     }
 }

@@ -38,6 +38,7 @@ pub(crate) fn write_run(
     write_text(dir, "env.json", &to_json(environment)?)?;
     let page = report::render_run(outcome, totals, environment);
     write_text(dir, "report.html", &page)?;
+
     let published = &totals.published;
     let consumed = &totals.consumed;
     let histograms = [
@@ -52,6 +53,7 @@ pub(crate) fn write_run(
             write_file(dir, &file, |out| write_distribution(out, latencies))?;
         }
     }
+
     let start_time = SystemTime::UNIX_EPOCH + Duration::from_millis(outcome.started_ms);
     if !published.publish.is_empty() {
         let select = |interval: &IntervalLatencies| interval.publish.clone();
@@ -65,6 +67,7 @@ pub(crate) fn write_run(
             write_interval_log(out, start_time, totals, select)
         })?;
     }
+
     Ok(())
 }
 
@@ -110,6 +113,7 @@ fn write_interval_log(
         .with_base_time(start_time)
         .with_max_value_divisor(NANOS_PER_MS)
         .begin_log_with(out, &mut serializer)?;
+
     let mut latencies = histogram::new_histogram();
     for interval in &totals.intervals {
         select(interval).expand_into(&mut latencies);
@@ -126,6 +130,7 @@ fn write_distribution(out: &mut impl Write, latencies: &LatencyHistogram) -> io:
         "{:>12} {:>14} {:>10} {:>14}\n",
         "Value", "Percentile", "TotalCount", "1/(1-Percentile)"
     )?;
+
     let mut count = 0;
     for step in latencies.iter_quantiles(TICKS_PER_HALF_DISTANCE) {
         count += step.count_since_last_iteration();
@@ -138,6 +143,7 @@ fn write_distribution(out: &mut impl Write, latencies: &LatencyHistogram) -> io:
             writeln!(out)?
         }
     }
+
     let ms = |nanos: f64| nanos / NANOS_PER_MS;
     writeln!(
         out,

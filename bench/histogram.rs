@@ -62,6 +62,7 @@ mod tests {
         for nanos in [0, 1, 999, 1_234_567, 59_000_000_000, 70_000_000_000] {
             record(&mut before, Duration::from_nanos(nanos));
         }
+
         let mut after = new_histogram();
         SparseHistogram::from_histogram(&before).expand_into(&mut after);
         assert!(before == after);

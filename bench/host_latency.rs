@@ -48,9 +48,11 @@ pub fn measure_host_latencies(dir: &Path, cpus: &[usize]) -> Result<Vec<HostLate
     let measure = || {
         try_pin_thread(cpus.first().copied());
         clock::minimize_timer_slack();
+
         let flushes = measure_flushes(dir)?;
         let trips =
             measure_round_trips(cpus.last().copied()).map_err(Error::io("echo over loopback"))?;
+
         let measurements = [
             ("wake up after 1 ms", measure_wake_ups()),
             ("loopback round trip after 1 ms", trips),
@@ -62,6 +64,7 @@ pub fn measure_host_latencies(dir: &Path, cpus: &[usize]) -> Result<Vec<HostLate
         });
         Ok(summaries.collect())
     };
+
     // Measure on a separate thread, so that the caller's thread stays unpinned.
     std::thread::scope(|scope| {
         scope
@@ -107,6 +110,7 @@ fn measure_round_trips(echo_cpu: Option<usize>) -> io::Result<LatencyHistogram> 
     let (mut peer, _) = listener.accept()?;
     stream.set_nodelay(true)?;
     peer.set_nodelay(true)?;
+
     // The echo thread ends when the stream is closed.
     std::thread::spawn(move || -> io::Result<()> {
         try_pin_thread(echo_cpu);
@@ -116,6 +120,7 @@ fn measure_round_trips(echo_cpu: Option<usize>) -> io::Result<LatencyHistogram> 
             peer.write_all(&message)?;
         }
     });
+
     let mut samples = new_histogram();
     let mut message = [7; ECHO_BYTES];
     for _ in 0..SAMPLES {
@@ -125,5 +130,6 @@ fn measure_round_trips(echo_cpu: Option<usize>) -> io::Result<LatencyHistogram> 
         stream.read_exact(&mut message)?;
         histogram::record(&mut samples, clock::now().since(start));
     }
+
     Ok(samples)
 }

@@ -30,14 +30,17 @@ pub fn run_against(
         );
         return Err(Error::usage(message));
     }
+
     let clusters = [other_bootstrap, &settings.target.bootstrap];
     for round in 1..=rounds {
         for (side, bootstrap) in SIDE_DIRS.into_iter().zip(clusters) {
             on_progress(&format!("round {round}, {}:", bootstrap.join(",")));
+
             let mut settings = settings.clone();
             settings.target.bootstrap = bootstrap.to_vec();
             // Leading zeros make the directories sort in the order of their rounds.
             settings.out = out.join(side).join(format!("{round:03}"));
+
             run(&settings, command, stop, on_progress)?;
             if stop.is_requested() {
                 let message = format!("interrupted: {} has the runs so far", out.display());
@@ -45,5 +48,6 @@ pub fn run_against(
             }
         }
     }
+
     compare(&out.join(SIDE_DIRS[0]), &out.join(SIDE_DIRS[1]), Some(out))
 }

@@ -52,6 +52,7 @@ impl LibraryWorker {
             .enable_all()
             .build()
             .map_err(Error::io("start a runtime"))?;
+
         Ok(Self {
             producer: Arc::new(runtime.block_on(LibraryProducer::connect(settings))?),
             runtime,
@@ -72,7 +73,9 @@ impl LibraryWorker {
         clock::minimize_timer_slack();
         let niceness = clock::raise_priority();
         stats.lock().niceness = niceness;
+
         self.follow_schedule(schedule, stats, stop);
+
         let all_permits = self.in_flight.acquire_many(IN_FLIGHT_MAX);
         // Requests that have no response by then are dropped with the runtime, and count as
         // unanswered.
@@ -91,6 +94,7 @@ impl LibraryWorker {
     ) {
         let end = stats.lock().window.end;
         let mut partitions = (0..self.partition_count).map(PartitionIndex).cycle();
+
         while schedule.peek() < end && !stop.is_requested() {
             let now = clock::now();
             let intended = schedule.peek();
@@ -98,12 +102,14 @@ impl LibraryWorker {
                 clock::sleep_until(intended.min(now + STOP_CHECK_INTERVAL));
                 continue;
             }
+
             schedule.advance();
             let permit = Arc::clone(&self.in_flight).try_acquire_owned();
             let (Ok(permit), Some(partition)) = (permit, partitions.next()) else {
                 stats.lock().record_unsent(intended);
                 continue;
             };
+
             let start = RequestStart {
                 intended,
                 started: clock::now(),

@@ -80,6 +80,7 @@ fn log_in(
     let mut exchange = runtime
         .map_err(Error::io("start a runtime"))?
         .block_on(SaslExchange::start(login, address))?;
+
     let mechanism = login.mechanism();
     if socket.framing() == Framing::Kafka {
         let body = call_kafka(
@@ -92,6 +93,7 @@ fn log_in(
             "",
         )?;
     }
+
     while let Some(message) = exchange.next_message() {
         let (reply, lifetime_ms) = match socket.framing() {
             Framing::Kafka => kafka_sasl_step(socket, message)?,
@@ -99,6 +101,7 @@ fn log_in(
         };
         exchange.handle_response(&reply, lifetime_ms)?;
     }
+
     Ok(exchange.reauth_at())
 }
 
@@ -114,6 +117,7 @@ fn kafka_sasl_step(socket: &mut FramedSocket, auth_bytes: &[u8]) -> Result<SaslR
         response.error_code,
         response.error_message.unwrap_or_default(),
     )?;
+
     let lifetime_ms = u64::try_from(response.session_lifetime_ms).unwrap_or(0);
     Ok((response.auth_bytes.to_vec(), lifetime_ms))
 }
@@ -144,11 +148,13 @@ fn native_sasl_step(
         token: token.to_vec(),
     };
     let request = encode(NATIVE_LOGIN_CORRELATION_ID, 0, &request, Vec::new())?.concat();
+
     let is_response = |frame: &[u8]| {
         NativeHeader::parse(frame, NATIVE_LIMITS)
             .is_ok_and(|header| header.correlation == NATIVE_LOGIN_CORRELATION_ID)
     };
     let frame = socket.exchange(&request, is_response)?;
+
     let meta = FrameMeta::from_frame(NativeHeader::parse(&frame, NATIVE_LIMITS)?, &frame)?;
     let response = meta.read::<LoginResponse>()?;
     check_login_error(ErrorCode(response.error.to_native()), &response.message)?;

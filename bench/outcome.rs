@@ -149,6 +149,7 @@ impl RunOutcome {
         let consumed = &totals.consumed;
         let counts = run_counts(settings, totals, facts.measured);
         let reasons = invalid_reasons(settings, totals, &facts, &counts);
+
         let seconds = facts.measured.as_secs_f64().max(1e-9);
         let record_bytes = (settings.load.size + settings.load.key_bytes) as f64;
         let produced_per_s = published.acknowledged as f64 * settings.load.batch as f64 / seconds;
@@ -157,10 +158,12 @@ impl RunOutcome {
         } else {
             (counts.read_records_per_s, counts.read_bytes_per_s)
         };
+
         let requests = published.acknowledged_total.max(1) as f64;
         let reads_history = settings.mode.reads_history();
         let publish_latency_us = LatencySummary::from_histogram(&published.publish);
         let events = during::command_events(published.window, &totals.slots, &facts.executions);
+
         Self {
             format: RESULT_FORMAT,
             version: env!("CARGO_PKG_VERSION"),
@@ -199,6 +202,7 @@ impl RunOutcome {
 fn run_counts(settings: &RunSettings, totals: &RunTotals, measured: Duration) -> RunCounts {
     let published = &totals.published;
     let consumed = &totals.consumed;
+
     // History is read once, so its rate counts from the first fetch to the last response.
     let span = consumed
         .active_period
@@ -209,6 +213,7 @@ fn run_counts(settings: &RunSettings, totals: &RunTotals, measured: Duration) ->
         measured
     };
     let read_time = read_time.as_secs_f64().max(1e-9);
+
     let consumes_own_records = settings.mode == crate::RunMode::Both;
     let missing = published
         .acknowledged_total
@@ -240,11 +245,13 @@ fn invalid_reasons(
             reasons.push(reason);
         }
     };
+
     let measured = facts.measured.as_secs_f64();
     add(
         facts.interrupted,
         format!("interrupted: {measured:.1} s were measured"),
     );
+
     let scheduled = counts.requests_scheduled;
     let acknowledged = counts.requests_acknowledged;
     if settings.requests_per_s().is_some() && settings.mode.produces() {
@@ -257,6 +264,7 @@ fn invalid_reasons(
                 late_fraction * 100.0
             ),
         );
+
         let reached_fraction = acknowledged as f64 / scheduled.max(1) as f64;
         add(
             reached_fraction < RATE_FRACTION_MIN
@@ -264,12 +272,14 @@ fn invalid_reasons(
             format!("{:.1} % of the rate was reached", reached_fraction * 100.0),
         );
     }
+
     let refused: u64 = counts.requests_refused.values().sum();
     let errors: Vec<&str> = counts.requests_refused.keys().map(String::as_str).collect();
     add(
         refused > 0,
         format!("{refused} requests were refused: {}", errors.join(", ")),
     );
+
     let unanswered = counts.requests_unanswered;
     add(
         unanswered > 0,
@@ -282,6 +292,7 @@ fn invalid_reasons(
     );
     let unsent = counts.requests_unsent;
     add(unsent > 0, format!("{unsent} requests were never sent"));
+
     add(
         settings.mode.produces() && scheduled == 0,
         "no request starts in the measured time".to_owned(),
@@ -294,6 +305,7 @@ fn invalid_reasons(
         settings.mode.consumes() && totals.consumed.active_period.is_none(),
         "nothing was read".to_owned(),
     );
+
     reasons
 }
 
@@ -305,6 +317,7 @@ fn caveats(settings: &RunSettings) -> Vec<String> {
             notes.push(note.to_owned());
         }
     };
+
     let produces = settings.mode.produces();
     add(
         produces && settings.requests_per_s().is_none(),
@@ -314,6 +327,7 @@ fn caveats(settings: &RunSettings) -> Vec<String> {
         produces && settings.load.acks == crate::Acks::None,
         "acks=0: a request counts as acknowledged when the kernel has its bytes",
     );
+
     let native = settings.target.driver == crate::Driver::Native;
     add(
         native && settings.mode.reads_history(),
@@ -323,6 +337,7 @@ fn caveats(settings: &RunSettings) -> Vec<String> {
         native && settings.follows_leaders(),
         "by the native client library, which chooses connections and batches, and follows leaders",
     );
+
     add(
         settings.load.batch > 1,
         "a sample is a batch: all its records share one intended start",
@@ -331,6 +346,7 @@ fn caveats(settings: &RunSettings) -> Vec<String> {
         settings.mode.consumes() && !settings.mode.reads_history(),
         "end to end is on one clock: producers and consumers must be on one host",
     );
+
     notes
 }
 
@@ -341,6 +357,7 @@ fn summarize_stalls(totals: &RunTotals) -> StallSummary {
         .iter()
         .filter(|(_, slot)| slot.slowest > STALL_THRESHOLD);
     let slow_slots: Vec<u64> = slow.map(|(number, _)| *number).collect();
+
     let mut stall_lengths: Vec<u64> = Vec::new();
     for (index, number) in slow_slots.iter().enumerate() {
         let is_consecutive = index > 0
@@ -352,6 +369,7 @@ fn summarize_stalls(totals: &RunTotals) -> StallSummary {
             _ => stall_lengths.push(1),
         }
     }
+
     let slot_ms = SLOT_DURATION.as_secs_f64() * 1e3;
     StallSummary {
         limit_ms: STALL_THRESHOLD.as_secs_f64() * 1e3,

@@ -86,6 +86,7 @@ fn check(rate: ProduceRate, late: u64, lost: u64, expected: &[&str]) {
             totals.published.record_acknowledged(sent, intended);
         }
     }
+
     let outcome = RunOutcome::new(&settings(rate), &totals, facts());
     assert_eq!(outcome.reasons, expected);
     assert_eq!(outcome.valid, expected.is_empty());
@@ -104,6 +105,7 @@ fn a_generator_that_is_late_spoils_the_run() {
         0,
         &["1.1 % of the requests started over 1 ms late"],
     );
+
     // The closed loop has no schedule to be late for.
     check(ProduceRate::Max, 500, 0, &[]);
 }

@@ -32,6 +32,7 @@ impl GeneratorOverhead {
     pub(crate) fn measure(load: &LoadSettings) -> Result<Self, Error> {
         let mut template = BatchTemplate::new(load, 1, TimestampMs(0), 1)?;
         let mut histogram = new_histogram();
+
         let clock_ns = time_per_call_ns(ROUNDS, |_| {
             black_box(clock::now());
         });
@@ -42,6 +43,7 @@ impl GeneratorOverhead {
         let prepare = |n| {
             black_box(template.stamp(Monotonic(n)));
         };
+
         Ok(Self {
             clock_ns,
             record_ns,
@@ -54,6 +56,7 @@ impl GeneratorOverhead {
 fn time_per_call_ns(rounds: u32, mut work: impl FnMut(u64)) -> f64 {
     // The first call is a warm-up, and is not timed.
     work(0);
+
     let start = clock::now();
     for round in 1..=rounds {
         work(u64::from(round));
@@ -62,6 +65,7 @@ fn time_per_call_ns(rounds: u32, mut work: impl FnMut(u64)) -> f64 {
             return mean_ns(elapsed, round);
         }
     }
+
     mean_ns(clock::now().since(start), rounds)
 }
 

@@ -62,6 +62,7 @@ impl BatchTemplate {
         let mut batch = BatchBuilder::new(Codec::None);
         let mut value = vec![0; load.size];
         let mut key = vec![0; load.key_bytes];
+
         for _ in 0..load.batch {
             fill_with_letters(&mut value, &mut random);
             fill_with_letters(&mut key, &mut random);
@@ -72,6 +73,7 @@ impl BatchTemplate {
             batch.push(now, key, Some(&value), &[])?;
         }
         let mut batch = batch.finish().to_vec();
+
         // No letter is 0xff, so the first such sequence marks the send time. The run id may contain
         // 0xff, so it is written after the search.
         let mark = [0xff; TIME_BYTES];
@@ -81,6 +83,7 @@ impl BatchTemplate {
             .position(|window| window == mark);
         let time_position = records_start + time_position.expect("the first value holds the mark");
         batch[time_position - RUN_ID_BYTES..time_position].copy_from_slice(&run_id.to_be_bytes());
+
         Ok(Self::from_batch(batch, time_position, load.compression))
     }
 
@@ -97,6 +100,7 @@ impl BatchTemplate {
                 compression: Some(CompressionInput { codec, section }),
             };
         }
+
         Self {
             batch,
             time_position,
@@ -121,11 +125,13 @@ impl BatchTemplate {
                 self.batch.truncate(BatchHeader::BYTES);
                 let section = compress(input.codec, &input.section);
                 self.batch.extend_from_slice(&section);
+
                 let length = i32::try_from(self.batch.len() - LENGTH_END);
                 let length = length.expect("a batch is at most 64 MiB");
                 self.batch[LENGTH_POSITION..LENGTH_END].copy_from_slice(&length.to_be_bytes());
             }
         }
+
         let crc = crc32c(&self.batch[CRC_END..]);
         self.batch[CRC_POSITION..CRC_END].copy_from_slice(&crc.to_be_bytes());
         &self.batch
@@ -152,6 +158,7 @@ impl RequestRecords {
             fill_with_letters(&mut letters, &mut random);
             Bytes::from(letters)
         };
+
         let value = letters(load.size);
         Self {
             key: (load.key_bytes > 0).then(|| letters(load.key_bytes)),
@@ -244,6 +251,7 @@ mod tests {
         };
         let now = TimestampMs(1_700_000_000_000);
         let mut template = BatchTemplate::new(&load, 0x77ff, now, 3).unwrap();
+
         for time in [1, 2_000_000_000, u64::MAX] {
             let bytes = template.stamp(Monotonic(time)).to_vec();
             let header = BatchHeader::parse(&bytes).unwrap();
@@ -251,11 +259,13 @@ mod tests {
             assert_eq!(header.batch_bytes as usize, bytes.len());
             assert_eq!(header.record_count as usize, batch);
             assert_eq!(header.attributes.codec(), Ok(compression));
+
             let expected = SendStamp {
                 run_id: 0x77ff,
                 intended: Monotonic(time),
             };
             assert_eq!(read_stamp(&bytes).unwrap(), Some(expected));
+
             let values: Vec<Bytes> = RequestRecords::new(&load)
                 .stamped(expected)
                 .values()
@@ -265,6 +275,7 @@ mod tests {
                 .map(|value| SendStamp::from_value(value) == Some(expected));
             assert!(stamped.eq((0..batch).map(|index| index == 0)));
             assert!(values.iter().all(|value| value.len() == size));
+
             let opened = read_records(&bytes, 1 << 30).unwrap();
             for record in &opened {
                 let record = record.unwrap();

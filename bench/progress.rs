@@ -21,6 +21,7 @@ pub(crate) fn format_line(
         left if !left.is_zero() => format!("warm-up, {:.0} s left", left.as_secs_f64().ceil()),
         _ => format!("{:4.0} s", now.since(window.begin).as_secs_f64()),
     };
+
     let seconds = elapsed.as_secs_f64().max(1e-3);
     if settings.mode.produces() {
         let requests = latest.published.acknowledged_total as f64;
@@ -40,6 +41,7 @@ pub(crate) fn format_line(
     if latest.published.late > 0 {
         line += &format!("  {} late", latest.published.late);
     }
+
     line
 }
 

@@ -62,6 +62,7 @@ pub(crate) fn render_page(title: &str, body: &str) -> String {
 pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: &Value) -> String {
     let mut body = render_verdict(outcome);
     body += &render_latency_table(outcome);
+
     let curves = percentile_chart(&[
         ("publish", &totals.published.publish),
         ("end to end", &totals.consumed.end_to_end),
@@ -70,6 +71,7 @@ pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: 
     ]);
     body += &curves.to_svg();
     body += "<p>Dashed where fewer than 100 samples lie above.</p>\n";
+
     if !totals.slots.is_empty() {
         body += &timeline_chart(totals).to_svg();
         let stalls = outcome.stalls;
@@ -83,6 +85,7 @@ pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: 
             stalls.longest_ms / 1e3
         );
     }
+
     if let Some(pauses) = outcome.event_pause_ms {
         body += &format!(
             "<p>After each of {} events, the slowest request took {:.1} ms (p50), {:.1} ms (p99), \
@@ -91,6 +94,7 @@ pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: 
         );
     }
     body += &render_details(outcome, environment);
+
     let target = &outcome.settings.target;
     let topic = &target.topic;
     let protocol = target.driver.description();
@@ -108,6 +112,7 @@ fn render_verdict(outcome: &RunOutcome) -> String {
             escape_html(&outcome.reasons.join("; "))
         )
     };
+
     html += &format!(
         "<p>{:.0} records/s, {:.1} MB/s; read {:.0} records/s, {:.1} MB/s.</p>\n",
         outcome.rate_per_s,
@@ -130,6 +135,7 @@ fn render_latency_table(outcome: &RunOutcome) -> String {
         ("send lag", outcome.send_lag_us),
         ("fetch", outcome.fetch_time_us),
     ];
+
     let mut html = "<table><tr><th>&micro;s</th><th>p50</th><th>p90</th><th>p99</th>\
         <th>p99.9</th><th>p99.99</th><th>max</th><th>samples</th></tr>\n"
         .to_owned();
@@ -178,6 +184,7 @@ pub(crate) fn percentile_chart(histograms: &[(&str, &LatencyHistogram)]) -> Char
         points: percentile_points(latencies),
         joined: true,
     });
+
     Chart {
         title: "Latency by percentile".to_owned(),
         x: Axis {
@@ -197,6 +204,7 @@ fn percentile_points(latencies: &LatencyHistogram) -> Vec<DataPoint> {
     let samples = latencies.len();
     // The percentile axis never reaches 1, so the slowest sample is drawn just below it.
     let quantile_max = 1.0 - 1.0 / samples as f64;
+
     let steps = latencies.iter_quantiles(TICKS_PER_HALF_DISTANCE);
     let points = steps.map(|step| {
         let quantile = step.quantile_iterated_to().min(quantile_max);
@@ -216,6 +224,7 @@ fn timeline_chart(totals: &RunTotals) -> Chart {
         .iter()
         .map(|(number, slot)| (*number, slot.slowest.as_secs_f64() * 1e3))
         .collect();
+
     let slots_per_point = slots.len().div_ceil(TIMELINE_POINTS_MAX).max(1);
     let points = slots.chunks(slots_per_point).filter_map(|chunk| {
         let slowest = chunk.iter().map(|(_, ms)| *ms).fold(0.0, f64::max);
@@ -225,6 +234,7 @@ fn timeline_chart(totals: &RunTotals) -> Chart {
             uncertain: false,
         })
     });
+
     Chart {
         title: "Stalls: the slowest request over time".to_owned(),
         x: Axis {
@@ -255,8 +265,10 @@ fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
         generator.cpu_us_per_request,
         generator.late_after_us
     );
+
     let command = escape_html(&outcome.command.join(" "));
     html += &format!("<h2>Command</h2>\n<pre>{command}</pre>\n");
+
     let durability = outcome.durability.iter();
     let durability: Vec<String> = durability
         .map(|(name, value)| render_fact_row(name, value))
@@ -282,6 +294,7 @@ fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
             )
         };
     }
+
     html + "<p>Beside this file, result.json has all settings, and env.json has more about the host.</p>\n"
 }
 

@@ -63,12 +63,14 @@ fn estimate_pair(
     let mut a = Vec::new();
     let mut b = Vec::new();
     let mut ratio = Vec::new();
+
     for _ in 0..rounds {
         let (resampled_a, resampled_b) = resample(&mut random);
         a.push(resampled_a);
         b.push(resampled_b);
         ratio.push(resampled_b / resampled_a);
     }
+
     EstimatePair {
         a: Estimate::from_resamples(observed.0, a),
         b: Estimate::from_resamples(observed.1, b),
@@ -79,12 +81,14 @@ fn estimate_pair(
 /// Compares the means of a metric that has one value per run. Neither side may be empty.
 pub(crate) fn compare_means(a: &[f64], b: &[f64]) -> EstimatePair {
     const ROUNDS: usize = 10_000;
+
     let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
     let resampled_mean = |random: &mut Random, values: &[f64]| {
         let mut sum = 0.0;
         draw_with_replacement(random, values.len(), |index| sum += values[index]);
         sum / values.len() as f64
     };
+
     estimate_pair(ROUNDS, (mean(a), mean(b)), |random| {
         (resampled_mean(random, a), resampled_mean(random, b))
     })
@@ -106,6 +110,7 @@ impl IntervalHistograms {
         let mut values: Vec<u64> = pairs.map(|(value, _)| *value).collect();
         values.sort_unstable();
         values.dedup();
+
         let dense_counts = |sparse: &SparseHistogram| {
             let mut counts = vec![0; values.len()];
             for (value, count) in &sparse.0 {
@@ -153,6 +158,7 @@ impl IntervalHistograms {
     fn percentile(&self, counts: &[u64], quantile: f64) -> f64 {
         let sample_count: u64 = counts.iter().sum();
         let rank = ((sample_count as f64 * quantile).ceil() as u64).max(1);
+
         let mut cumulative = 0;
         let bucket = self.values.iter().zip(counts).find(|(_, count)| {
             cumulative += **count;
@@ -171,6 +177,7 @@ pub(crate) fn compare_percentiles(
     quantiles: &[f64],
 ) -> Vec<EstimatePair> {
     const ROUNDS: usize = 1_000;
+
     let mut random = Random::new(SEED);
     let resamples: Vec<_> = (0..ROUNDS)
         .map(|_| {
@@ -180,6 +187,7 @@ pub(crate) fn compare_percentiles(
             )
         })
         .collect();
+
     let totals_a = a.total_counts();
     let totals_b = b.total_counts();
     let estimates = quantiles.iter().map(|quantile| {
@@ -213,6 +221,7 @@ mod tests {
             slower.ratio.low > 1.17 && slower.ratio.high < 1.23,
             "{slower:?}"
         );
+
         let noisy = [60.0, 140.0, 100.0, 90.0, 112.0];
         let unclear = compare_means(&a, &noisy);
         assert!(
@@ -220,6 +229,7 @@ mod tests {
             "{unclear:?}"
         );
         assert_eq!(compare_means(&a, &a).ratio.value, 1.0);
+
         // The standard error of a mean is the deviation divided by the square root of the count.
         let low = slower.a.low;
         let high = slower.a.high;
@@ -238,6 +248,7 @@ mod tests {
         seconds.push(bad);
         let dense = IntervalHistograms::new(&seconds);
         assert_eq!((dense.sample_count(), dense.interval_count()), (10_000, 10));
+
         let compared = compare_percentiles(&dense, &dense, &[0.5, 0.99]);
         assert_eq!(compared[0].a.value, 1000.0);
         assert_eq!((compared[0].a.low, compared[0].a.high), (1000.0, 1000.0));

@@ -45,19 +45,24 @@ pub fn run(
 ) -> Result<RunOutcome, Error> {
     settings.validate()?;
     files::create_dir(&settings.out)?;
+
     // Probe the host first, because the probes would disturb the run.
     let environment = environment(&settings.out);
     let overhead = GeneratorOverhead::measure(&settings.load)?;
+
     let layout = TopicLayout::open(settings)?;
     let mut threads = RunThreads::start(settings, &layout, stop)?;
     let window = threads.window;
+
     let until_window = window.begin.since(clock::now());
     let started = SystemTime::now() + until_window;
     let started = started.duration_since(UNIX_EPOCH).unwrap_or_default();
     let cpu_before = clock::cpu_time();
+
     let mut totals = RunTotals::new(window, threads.filter);
     let command_thread = spawn_during_command(settings, window, stop)?;
     threads.collect_until_done(&mut totals, settings, on_progress);
+
     let mut failures = threads.join(&mut totals);
     let executions = match command_thread.map(join_thread) {
         Some(Ok(executions)) => executions,
@@ -68,6 +73,7 @@ pub fn run(
         None => Vec::new(),
     };
     failures.extend(during::command_failures(&executions, window));
+
     let end = stop.requested_at().unwrap_or(window.end).min(window.end);
     let facts = RunFacts {
         command: command.to_vec(),
@@ -81,6 +87,7 @@ pub fn run(
         executions,
         failures,
     };
+
     let outcome = RunOutcome::new(settings, &totals, facts);
     files::write_run(&settings.out, &outcome, &totals, &environment)?;
     Ok(outcome)
@@ -117,6 +124,7 @@ impl RunThreads {
         let run_id = entropy();
         let mode = settings.mode;
         let uses_library = settings.follows_leaders();
+
         let codecs = if mode.produces() && !uses_library {
             layout.produce_codecs(settings, run_id)?
         } else {
@@ -133,6 +141,7 @@ impl RunThreads {
         } else {
             Vec::new()
         };
+
         let start = clock::now() + START_DELAY;
         // Existing records are read only once, so a warm-up would leave some out.
         let warmup = match mode {
@@ -143,6 +152,7 @@ impl RunThreads {
             begin: start + warmup,
             end: start + warmup + settings.duration,
         };
+
         let (alive, alive_receiver) = channel();
         let mut threads = Self {
             window,
@@ -160,6 +170,7 @@ impl RunThreads {
             stop_readers: StopSignal::default(),
             mode,
         };
+
         for reader in readers {
             let alive = (!mode.produces()).then(|| alive.clone());
             threads.spawn_reader(reader, settings, alive)?;
@@ -170,6 +181,7 @@ impl RunThreads {
             }
             None => threads.spawn_workers(connections, settings, start, &alive)?,
         }
+
         Ok(threads)
     }
 
@@ -187,6 +199,7 @@ impl RunThreads {
         for (position, connection) in connections.into_iter().enumerate() {
             per_worker[position % worker_count].push(connection);
         }
+
         for (index, connections) in per_worker.into_iter().enumerate() {
             let pacing = worker_pacing(
                 settings,
@@ -201,6 +214,7 @@ impl RunThreads {
             self.producer_stats.push(stats.clone());
             let worker =
                 ProducerWorker::new(connections, pacing, stats, self.stop.clone(), without_acks)?;
+
             let cpu = self.next_cpu(settings);
             let alive = alive.clone();
             let work = move || {
@@ -210,6 +224,7 @@ impl RunThreads {
             };
             self.workers.push(spawn_thread(work)?);
         }
+
         Ok(())
     }
 
@@ -233,8 +248,10 @@ impl RunThreads {
                 "a client library needs a fixed rate: use --rate PER_S",
             ));
         };
+
         let stats = SharedStats::new(ProducerStats::new(self.window));
         self.producer_stats.push(stats.clone());
+
         let cpu = self.next_cpu(settings);
         let stop = self.stop.clone();
         let work = move || {
@@ -257,6 +274,7 @@ impl RunThreads {
     ) -> Result<(), Error> {
         let stats = SharedStats::new(ConsumerStats::new(self.window, self.filter));
         self.consumer_stats.push(stats.clone());
+
         let end = self.window.end;
         let stop = if self.mode.produces() {
             self.stop_readers.clone()
@@ -265,11 +283,13 @@ impl RunThreads {
         };
         // A reader of this run's records goes on after the window, to receive the last of them.
         let consumes_own_records = self.mode == RunMode::Both;
+
         let cpu = self.next_cpu(settings);
         let work = move || {
             pin_thread(cpu)?;
             clock::raise_priority();
             let _alive = alive;
+
             while !stop.is_requested()
                 && !reader.is_done()
                 && (consumes_own_records || clock::now() < end)
@@ -279,6 +299,7 @@ impl RunThreads {
             }
             Ok(())
         };
+
         self.readers.push(spawn_thread(work)?);
         Ok(())
     }
@@ -312,6 +333,7 @@ impl RunThreads {
             last = now;
             next = next + COLLECT_INTERVAL;
         }
+
         if self.mode == RunMode::Both {
             let deadline = clock::now() + CATCH_UP_TIME_MAX;
             while clock::now() < deadline && !self.readers.iter().all(JoinHandle::is_finished) {
@@ -323,6 +345,7 @@ impl RunThreads {
                 clock::sleep_until(clock::now() + CATCH_UP_POLL_INTERVAL);
             }
         }
+
         self.stop_readers.request();
     }
 
@@ -332,7 +355,9 @@ impl RunThreads {
         for thread in self.workers.drain(..).chain(self.readers.drain(..)) {
             failures.extend(join_thread(thread).err());
         }
+
         totals.collect(clock::now(), &self.producer_stats, &self.consumer_stats);
+
         failures.sort();
         failures.dedup();
         failures

@@ -87,6 +87,7 @@ pub(crate) fn assert_passes_in_three_tries<T: Copy + Send + Sync>(
         let ended = started.into_iter().map(|handle| handle.join().unwrap());
         ended.collect()
     });
+
     for (case, first) in cases.iter().zip(first_results) {
         let retries = std::iter::repeat_with(|| measurement(*case)).take(2);
         let attempts = std::iter::once(first).chain(retries);
@@ -108,6 +109,7 @@ fn known_delays_are_reported() {
         const TICK: u64 = 1_000_000_000;
         let respond_at: RespondAt =
             Arc::new(|arrival: Monotonic| Monotonic((arrival.0 / TICK + 1) * TICK));
+
         let rate = ProduceRate::PerSecond(6000.0);
         let (outcome, _dir) = measure(Some(respond_at), rate, |settings| {
             settings.target.driver = driver;
@@ -116,6 +118,7 @@ fn known_delays_are_reported() {
             // The first responses in the window then cover a whole second at the full rate.
             settings.warmup = Duration::from_secs(1);
         });
+
         let publish = outcome.publish_latency_us.unwrap();
         assert!((11_000..13_000).contains(&publish.samples), "{publish:?}");
         assert_eq!(publish.p99_9, None);
@@ -124,6 +127,7 @@ fn known_delays_are_reported() {
         check_near(publish.p99, 990.0)?;
         check_near(Some(publish.max), 1000.0)?;
         check_near(Some(publish.mean), 500.0)?;
+
         if (outcome.rate_per_s / 6000.0 - 1.0).abs() < 0.1 {
             Ok(())
         } else {
@@ -148,16 +152,19 @@ fn a_stall_hits_every_request_that_fell_into_it() {
                 arrival
             }
         });
+
         let rate = ProduceRate::PerSecond(6000.0);
         let (outcome, _dir) = measure(Some(respond_at), rate, |settings| {
             settings.target.driver = driver;
         });
+
         let publish = outcome.publish_latency_us.unwrap();
         check_near(publish.p50, 0.0)?;
         check_near(publish.p90, 300.0)?;
         check_near(publish.p99, 480.0)?;
         check_near(Some(publish.max), 500.0)?;
         check_near(Some(outcome.stalls.longest_ms * 1e3), 500.0)?;
+
         // The generator was not the cause: it sent on time throughout.
         check_near(outcome.send_lag_us.unwrap().p50, 0.0)
     });
@@ -172,6 +179,7 @@ fn a_run_writes_its_output_directory() {
     });
     assert_eq!(outcome.counted.requests_scheduled, 400);
     assert_eq!(outcome.counted.requests_unanswered, 0);
+
     let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
     let result: serde_json::Value = serde_json::from_str(&read("result.json")).unwrap();
     assert_eq!(result["settings"]["load"]["rate"], 2000.0);
@@ -180,14 +188,17 @@ fn a_run_writes_its_output_directory() {
     assert_eq!(publish["samples"], 400);
     assert!(publish["p50"].as_f64().unwrap() > 0.0);
     assert_eq!(publish["p99"], serde_json::Value::Null);
+
     assert!(read("publish.hgrm").contains("Total count    =          400"));
     let environment: serde_json::Value = serde_json::from_str(&read("env.json")).unwrap();
     assert!(environment["kernel"]["version"].is_string());
+
     let page = read("report.html");
     assert_eq!(page.matches("<svg").count(), 2);
     for outside in ["<script", "src=", "href=", "url(", "@import"] {
         assert!(!page.contains(outside), "{outside}");
     }
+
     let log = read("publish.hlog");
     let intervals = log.lines().filter(|line| line.contains("HIST"));
     assert!(intervals.count() >= 2, "{log}");
@@ -201,6 +212,7 @@ fn the_closed_loop_keeps_a_fixed_number_in_flight() {
     let (outcome, _dir) = measure(Some(respond_at), ProduceRate::Max, |settings| {
         settings.duration = Duration::from_secs(2);
     });
+
     // Four in flight, each for 20 ms or a little more.
     let rate_max = 4.0 / WAIT.as_secs_f64();
     assert!(
@@ -229,6 +241,7 @@ fn what_was_measured_before_a_stop_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, ProduceRate::PerSecond(1000.0));
     settings.duration = Duration::from_secs(3600);
+
     let stop = StopSignal::default();
     let mut seconds = 0;
     let mut on_progress = |_: &str| {
@@ -237,6 +250,7 @@ fn what_was_measured_before_a_stop_is_kept() {
             stop.request();
         }
     };
+
     let outcome = run(&settings, &[], &stop, &mut on_progress).unwrap();
     assert!(!outcome.valid);
     assert!(
@@ -275,6 +289,7 @@ fn the_native_driver_compresses_and_refuses_acks_0() {
     });
     assert_eq!(outcome.publish_latency_us.unwrap().samples, 100);
     assert_eq!(outcome.counted.requests_unanswered, 0);
+
     let sink = SinkBroker::start(None).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let mut settings = settings(&sink, &dir, ProduceRate::Max);
@@ -291,19 +306,23 @@ fn a_sweep_writes_a_directory_per_rate() {
     let mut settings = settings(&sink, &dir, ProduceRate::Max);
     settings.duration = Duration::from_secs(1);
     let rates = SweepRates::Listed(vec![400.0, 200.0]);
+
     let swept = sweep(&settings, &rates, &[], &StopSignal::default(), &mut |_| {}).unwrap();
     let requested = swept.points.iter().map(|point| point.requested_rate_per_s);
     // A rate appears twice if its first run was invalid.
     let mut requested: Vec<f64> = requested.collect();
     requested.dedup();
     assert_eq!(requested, [200.0, 400.0]);
+
     for point in &swept.points {
         assert!(dir.path().join(&point.folder).join("result.json").exists());
         let samples = point.publish_latency_us.unwrap().samples as f64;
         assert_eq!(samples, point.requested_rate_per_s);
     }
+
     let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
     assert!(page.contains("Latency by load") && page.contains("publish p50"));
+
     settings.mode = RunMode::Consume;
     assert!(sweep(&settings, &rates, &[], &StopSignal::default(), &mut |_| {}).is_err());
 }

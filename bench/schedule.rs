@@ -58,6 +58,7 @@ impl RequestSchedule {
                 }
             },
         };
+
         schedule.advance();
         schedule
     }
@@ -104,6 +105,7 @@ mod tests {
                 schedule.advance();
             }
         }
+
         starts_ns.sort_unstable();
         starts_ns
     }
@@ -126,6 +128,7 @@ mod tests {
             (count - 100_000.0).abs() < 4.0 * 100_000f64.sqrt(),
             "{count}"
         );
+
         let gaps: Vec<f64> = starts_ns.windows(2).map(|p| (p[1] - p[0]) as f64).collect();
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
         let square = gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>();

@@ -80,6 +80,7 @@ impl BenchTarget {
             }
             _ => return Ok(()),
         };
+
         let name = &self.topic;
         Err(Error::usage(format!(
             "topic '{name}' has {difference}: name a new topic with --topic"
@@ -133,6 +134,7 @@ impl FromStr for ProduceRate {
         if text == "max" {
             return Ok(Self::Max);
         }
+
         let rate: f64 = text
             .replace('_', "")
             .parse()
@@ -236,6 +238,7 @@ impl RunSettings {
         let load = &self.load;
         let sizes = VALUE_BYTES_MIN..=PAYLOAD_BYTES_MAX;
         let record_bytes = load.size.saturating_add(load.key_bytes);
+
         let refusals = [
             (
                 !sizes.contains(&load.size) || load.key_bytes > PAYLOAD_BYTES_MAX,
@@ -274,6 +277,7 @@ impl RunSettings {
                 "a run must last more than 0 seconds and at most a day",
             ),
         ];
+
         match refusals.iter().find(|(refused, _)| *refused) {
             Some((_, message)) => Err(Error::usage(*message)),
             None => Ok(()),
@@ -307,6 +311,7 @@ impl RunSettings {
 /// A message for the user that names the invalid part.
 pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
     const CPUS_MAX: usize = 4096;
+
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -315,6 +320,7 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
             let parsed = parsed.filter(|cpu| *cpu < CPUS_MAX);
             parsed.ok_or(format!("'{part}' is not a CPU: give a list such as 0,2-3"))
         };
+
         let first = parse_cpu(first)?;
         let last = parse_cpu(last)?;
         if first > last {
@@ -322,6 +328,7 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
         }
         cpus.extend(first..=last);
     }
+
     Ok(cpus)
 }
 
@@ -350,6 +357,7 @@ mod tests {
         for invalid in ["0", "-1", "nan", "inf", "fast"] {
             assert!(invalid.parse::<ProduceRate>().is_err(), "{invalid}");
         }
+
         assert_eq!(parse_cpus("0,2-4"), Ok(vec![0, 2, 3, 4]));
         for invalid in ["", "a", "3-1", "1,,2", "99999"] {
             assert!(parse_cpus(invalid).is_err(), "{invalid}");

@@ -50,6 +50,7 @@ impl SinkBroker {
         let io_error = |error| Error::io("serve the sink")(error);
         let listener = TcpListener::bind("127.0.0.1:0").map_err(io_error)?;
         let address = listener.local_addr().map_err(io_error)?;
+
         let stopped = Arc::new(AtomicBool::new(false));
         let stop_flag = stopped.clone();
         let accept = move || {
@@ -60,6 +61,7 @@ impl SinkBroker {
                 std::thread::spawn(move || SinkConnection { stream, address }.serve(respond_at));
             }
         };
+
         Ok(Self {
             address,
             stopped,
@@ -103,17 +105,20 @@ impl SinkConnection {
         clock::minimize_timer_slack();
         self.stream.set_nodelay(true).ok()?;
         let mut reader = self.stream.try_clone().ok()?;
+
         let (sender, receiver) = channel();
         let delayed: Option<Sender<DelayedResponse>> = respond_at.is_some().then_some(sender);
         if delayed.is_some() {
             let stream = self.stream.try_clone().ok()?;
             std::thread::spawn(move || write_delayed_responses(stream, &receiver));
         }
+
         let mut frame = Vec::new();
         loop {
             let (is_produce, response) = self.handle_next_request(&mut reader, &mut frame)?;
             let arrival = clock::now();
             let Some(bytes) = response else { continue };
+
             match (&delayed, &respond_at) {
                 (Some(delayed), Some(respond_at)) => {
                     let due = if is_produce {
@@ -137,19 +142,23 @@ impl SinkConnection {
     ) -> Option<(bool, Option<Vec<u8>>)> {
         let mut prefix = [0; 4];
         reader.read_exact(&mut prefix).ok()?;
+
         if prefix.starts_with(&sink_native::MAGIC) {
             frame.clear();
             frame.extend_from_slice(&prefix);
             frame.resize(HEADER_BYTES, 0);
             reader.read_exact(frame.get_mut(prefix.len()..)?).ok()?;
+
             let bytes = NativeHeader::parse(frame, sink_native::LIMITS)
                 .ok()?
                 .frame_bytes();
             frame.resize(bytes, 0);
             reader.read_exact(frame.get_mut(HEADER_BYTES..)?).ok()?;
+
             let (api, response) = sink_native::handle_request(frame, self.address).ok()?;
             return Some((api == Api::Produce, Some(response)));
         }
+
         frame.resize(frame_bytes(prefix, FRAME_BYTES_MAX).ok()?, 0);
         reader.read_exact(frame).ok()?;
         let (key, response) = self.handle_kafka_request(frame).ok()?;
@@ -165,6 +174,7 @@ impl SinkConnection {
             ErrorKind::Protocol,
             "the sink does not support this API",
         ))?;
+
         let version = header.version;
         let mut encoder = Encoder::response(key, version, header.correlation_id);
         match key {
@@ -195,6 +205,7 @@ impl SinkConnection {
                 ));
             }
         }
+
         let parts: Vec<Bytes> = encoder.finish()?;
         Ok((key, Some(parts.concat())))
     }
@@ -213,6 +224,7 @@ impl SinkConnection {
             port: i32::from(self.address.port()),
             rack: None,
         };
+
         let partitions: Vec<MetadataResponsePartition<'_>> = (0..PARTITIONS)
             .map(|index| MetadataResponsePartition {
                 partition_index: index,
@@ -228,6 +240,7 @@ impl SinkConnection {
             partitions: partitions.clone().into(),
             ..Default::default()
         });
+
         let response = MetadataResponse {
             brokers: vec![broker].into(),
             controller_id: NODE_ID,
@@ -245,12 +258,14 @@ fn write_delayed_responses(mut stream: TcpStream, responses: &Receiver<DelayedRe
     let mut next = responses.recv().ok();
     while let Some((due_at, mut bytes)) = next {
         clock::sleep_until(due_at);
+
         let now = clock::now();
         next = responses.try_recv().ok();
         while let Some((_, more)) = next.take_if(|(due_at, _)| *due_at <= now) {
             bytes.extend(more);
             next = responses.try_recv().ok();
         }
+
         if stream.write_all(&bytes).is_err() {
             return;
         }
@@ -269,6 +284,7 @@ fn api_versions_response() -> ApiVersionsResponse<'static> {
         ApiKey::ApiVersions,
         ApiKey::DescribeConfigs,
     ];
+
     let apis = served.iter().map(|key| ApiVersion {
         api_key: key.number(),
         min_version: *key.versions().start(),

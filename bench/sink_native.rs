@@ -34,6 +34,7 @@ pub(crate) fn handle_request(frame: &[u8], address: SocketAddr) -> Result<(Api, 
     let meta = FrameMeta::from_frame(header, frame)?;
     let unsupported = || Error::new(ErrorKind::Protocol, "the sink does not support this API");
     let api = Api::from_number(header.api).ok_or_else(unsupported)?;
+
     let correlation = header.correlation;
     let parts: Vec<Bytes> = match api {
         Api::Hello => encode(correlation, 0, &hello_response(address), Vec::new())?,
@@ -72,6 +73,7 @@ pub(crate) fn handle_request(frame: &[u8], address: SocketAddr) -> Result<(Api, 
         Api::Produce => encode_produce_response(&meta)?,
         _ => return Err(unsupported()),
     };
+
     Ok((api, parts.concat()))
 }
 
@@ -82,6 +84,7 @@ fn hello_response(address: SocketAddr) -> HelloResponse {
         max: if api == Api::Produce { 2 } else { 1 },
         ..api.range()
     };
+
     // The sink has no durability settings to report, and no coordinators.
     let apis = Api::ALL.into_iter();
     let apis = apis.filter(|api| *api < Api::DescribeTopic);
@@ -90,6 +93,7 @@ fn hello_response(address: SocketAddr) -> HelloResponse {
         min: range.min,
         max: range.max,
     });
+
     HelloResponse {
         error: 0,
         message: String::new(),
@@ -130,6 +134,7 @@ fn encode_produce_response(meta: &FrameMeta) -> Result<Vec<Bytes>, Error> {
             .len(),
         _ => meta.read::<v2::ProduceRequest>()?.parts.len(),
     };
+
     let part = ProducedPart {
         error: 0,
         base_offset: 0,
@@ -137,6 +142,7 @@ fn encode_produce_response(meta: &FrameMeta) -> Result<Vec<Bytes>, Error> {
     let response = ProduceResponse {
         parts: vec![part; count],
     };
+
     Ok(match header.version {
         1 => encode(header.correlation, 0, &response, Vec::new())?,
         _ => {

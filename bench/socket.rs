@@ -106,6 +106,7 @@ impl FramedSocket {
                 error,
             )
         };
+
         let mut last_error = io::Error::from(io::ErrorKind::NotFound);
         for resolved in address.to_socket_addrs().map_err(connect_error)? {
             match TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT) {
@@ -115,6 +116,7 @@ impl FramedSocket {
                         Some(tls) => tls_handshake(stream, tls, address).map_err(connect_error)?,
                         None => MaybeTlsStream::plain(stream),
                     };
+
                     return Ok(Self {
                         stream,
                         framing,
@@ -129,6 +131,7 @@ impl FramedSocket {
                 Err(error) => last_error = error,
             }
         }
+
         Err(connect_error(last_error))
     }
 
@@ -185,12 +188,14 @@ impl FramedSocket {
                 Err(error) => return Err(self.connection_error(error)),
             };
         }
+
         // Queue whatever the kernel has not accepted.
         for part in parts {
             let part_written = written.min(part.len());
             self.output.extend_from_slice(&part[part_written..]);
             written -= part_written;
         }
+
         Ok(())
     }
 
@@ -204,6 +209,7 @@ impl FramedSocket {
                 Err(error) => return Err(self.connection_error(error)),
             }
         }
+
         self.output.clear();
         self.written_bytes = 0;
         match self.stream.flush() {
@@ -223,12 +229,14 @@ impl FramedSocket {
         is_response: impl Fn(&[u8]) -> bool,
     ) -> Result<Vec<u8>, Error> {
         self.send([request, &[], &[]])?;
+
         let deadline = self.throttled_until().unwrap_or_else(clock::now) + EXCHANGE_TIMEOUT;
         while clock::now() < deadline {
             let mut flags = PollFlags::IN;
             flags.set(PollFlags::OUT, !self.flush()?);
             let mut watched = [PollFd::new(self.stream.tcp(), flags)];
             let wait = clock::to_timespec(deadline.since(clock::now()));
+
             if poll(&mut watched, Some(&wait)).is_ok_and(|ready| ready > 0)
                 && self.fill()?
                 && let Some(response) = self.remove_frame(&is_response)?
@@ -236,6 +244,7 @@ impl FramedSocket {
                 return Ok(response);
             }
         }
+
         Err(self.connection_error(io::ErrorKind::TimedOut.into()))
     }
 
@@ -252,6 +261,7 @@ impl FramedSocket {
         {
             wanted = Some(frame).filter(|frame| is_wanted(self.bytes(frame.clone())));
         }
+
         // Rewind, so that the frames before the wanted one are unread again.
         self.unread.start = unread_start;
         Ok(wanted.map(|frame| {
@@ -287,6 +297,7 @@ impl FramedSocket {
         if self.unread.is_empty() {
             self.unread = 0..0;
         }
+
         let prefix_bytes = self.framing.prefix_bytes();
         let needed_bytes = self.next_frame_bytes().transpose()?.unwrap_or(prefix_bytes);
         if self.unread.start + needed_bytes > self.input.len()
@@ -294,6 +305,7 @@ impl FramedSocket {
         {
             self.input.copy_within(self.unread.clone(), 0);
             self.unread = 0..self.unread.len();
+
             // The frame's declared length is within its limit. Still, grow by doubling as its bytes
             // arrive.
             let doubled = self.input.len() * 2;
@@ -304,6 +316,7 @@ impl FramedSocket {
                 self.input.resize(capacity, 0);
             }
         }
+
         match self.stream.read(&mut self.input[self.unread.end..]) {
             Ok(0) => Err(self.connection_error(io::ErrorKind::UnexpectedEof.into())),
             Ok(count) => {
@@ -333,6 +346,7 @@ impl FramedSocket {
         if self.unread.len() < bytes {
             return Ok(None);
         }
+
         let start = self.unread.start + self.framing.skipped_bytes();
         let end = self.unread.start + bytes;
         self.unread.start = end;
@@ -376,6 +390,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut socket = FramedSocket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
+
         let sizes = [0usize, 1, 5, 70_000, 3, 400_000];
         let writer = std::thread::spawn(move || {
             for size in sizes {
@@ -386,6 +401,7 @@ mod tests {
                 }
             }
         });
+
         for size in sizes {
             let frame = loop {
                 if let Some(frame) = socket.next_frame().unwrap() {
@@ -395,6 +411,7 @@ mod tests {
             };
             assert_eq!(frame, vec![size as u8; size]);
         }
+
         writer.join().unwrap();
         assert_eq!(socket.fill().unwrap_err().kind, ErrorKind::Unreachable);
     }
@@ -405,12 +422,14 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut socket = FramedSocket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
+
         peer.write_all(b"\0\0\0\x01a\0\0\0\x02me\0\0\0\x01z")
             .unwrap();
         assert_eq!(
             socket.exchange(b"?", |frame| frame == b"me").unwrap(),
             b"me"
         );
+
         for expected in [b"a", b"z"] {
             let frame = socket.next_frame().unwrap().unwrap();
             assert_eq!(socket.bytes(frame), expected);
@@ -421,15 +440,18 @@ mod tests {
     #[test]
     fn native_frames_come_with_their_header() {
         use corelog_wire::native::{encode, v1};
+
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut socket = FramedSocket::connect(&address, Framing::Native, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
+
         let payload = vec![7; 300_000];
         let message = v1::DeleteTopicRequest { name: "a".into() };
         for correlation in [1, 2] {
             let frame = encode(correlation, 0, &message, vec![payload.clone().into()]);
             let frame = frame.unwrap().concat();
+
             std::thread::scope(|scope| {
                 scope.spawn(|| peer.write_all(&frame).unwrap());
                 let received = loop {
@@ -449,6 +471,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut socket = FramedSocket::connect(&address, Framing::Kafka, None).unwrap();
         let (mut peer, _) = listener.accept().unwrap();
+
         let large: Vec<u8> = (0..3_000_000u32).map(|i| (i % 251) as u8).collect();
         let expected = [b"ab".as_slice(), &large, b"z", b"1", b"2", b"3"].concat();
         let count = expected.len();
@@ -457,6 +480,7 @@ mod tests {
             peer.read_exact(&mut bytes).unwrap();
             bytes
         });
+
         socket.send([b"ab", &large, b"z"]).unwrap();
         socket.send([b"1", b"2", b"3"]).unwrap();
         assert!(socket.flush().unwrap());

@@ -129,6 +129,7 @@ impl ProducerStats {
     pub(crate) fn record_acknowledged(&mut self, request: RequestStart, now: Monotonic) {
         self.acknowledged_total += 1;
         self.acknowledged += u64::from(self.window.contains(now));
+
         if self.window.contains(request.intended) {
             let latency = now.since(request.intended);
             histogram::record(&mut self.publish, latency);
@@ -159,6 +160,7 @@ impl ProducerStats {
     fn record_in_timeline(&mut self, intended: Monotonic, latency: Duration) {
         let elapsed_ns = intended.since(self.window.begin).as_nanos();
         let number = u64::try_from(elapsed_ns / SLOT_DURATION.as_nanos()).unwrap_or(u64::MAX);
+
         // Search from the end: responses arrive roughly in order, so it is usually the last slot.
         let existing = self
             .slots
@@ -169,6 +171,7 @@ impl ProducerStats {
             Some((_, slot)) => slot,
             None => &mut self.slots.push_mut((number, TimelineSlot::default())).1,
         };
+
         slot.merge(TimelineSlot {
             requests: 1,
             slowest: latency,
@@ -228,6 +231,7 @@ impl ConsumerStats {
     pub(crate) fn record_batch(&mut self, stamp: Option<SendStamp>, now: Monotonic) {
         // An older stamp comes from a run that has ended, or from another host's clock.
         const AGE_MAX: Duration = Duration::from_secs(60);
+
         let is_measured = |stamp: &SendStamp| match self.filter {
             RecordFilter::Run(run_id) => run_id == stamp.run_id,
             RecordFilter::AnyRun => true,
@@ -241,6 +245,7 @@ impl ConsumerStats {
             self.foreign_batches += 1;
             return;
         }
+
         self.batches_total += 1;
         if self.window.contains(stamp.intended) {
             histogram::record(&mut self.end_to_end, now.since(stamp.intended));
@@ -299,6 +304,7 @@ impl ProducerStats {
         for latencies in [&mut self.publish, &mut self.service, &mut self.send_lag] {
             latencies.reset();
         }
+
         self.scheduled = 0;
         self.late = 0;
         self.acknowledged = 0;
@@ -315,6 +321,7 @@ impl ProducerStats {
         histogram::add(&mut self.publish, &other.publish);
         histogram::add(&mut self.service, &other.service);
         histogram::add(&mut self.send_lag, &other.send_lag);
+
         self.scheduled += other.scheduled;
         self.late += other.late;
         self.acknowledged += other.acknowledged;
@@ -322,6 +329,7 @@ impl ProducerStats {
         self.unanswered += other.unanswered;
         self.unsent += other.unsent;
         self.niceness = self.niceness.min(other.niceness);
+
         for (reason, count) in &other.refused {
             *self.refused.entry(reason.clone()).or_default() += count;
         }
@@ -344,10 +352,12 @@ impl ConsumerStats {
     pub(crate) fn merge(&mut self, other: &ConsumerStats) {
         histogram::add(&mut self.end_to_end, &other.end_to_end);
         histogram::add(&mut self.fetch, &other.fetch);
+
         self.batches_total += other.batches_total;
         self.records += other.records;
         self.bytes += other.bytes;
         self.foreign_batches += other.foreign_batches;
+
         self.active_period = match (self.active_period, other.active_period) {
             (Some(a), Some(b)) => Some((a.0.min(b.0), a.1.max(b.1))),
             (a, b) => a.or(b),

@@ -37,6 +37,7 @@ impl StoredRun {
         if dir.join("result.json").exists() {
             return Ok(vec![Self::read(dir)?]);
         }
+
         let entries = fs::read_dir(dir).map_err(Error::io(format!("list {}", dir.display())))?;
         let mut dirs: Vec<PathBuf> = entries
             .filter_map(|entry| Some(entry.ok()?.path()))
@@ -48,6 +49,7 @@ impl StoredRun {
             let message = format!("{} holds no run: no result.json", dir.display());
             return Err(Error::usage(message));
         }
+
         dirs.iter().map(|dir| Self::read(dir)).collect()
     }
 
@@ -55,6 +57,7 @@ impl StoredRun {
     fn read(dir: &Path) -> Result<Self, Error> {
         let path = dir.join("result.json");
         let text = fs::read(&path).map_err(Error::io(format!("read {}", path.display())))?;
+
         let invalid = |reason: &str| Error::usage(format!("{}: {reason}", path.display()));
         let result: Value = serde_json::from_slice(&text).map_err(|_| invalid("not JSON"))?;
         match result["format"].as_u64() {
@@ -62,6 +65,7 @@ impl StoredRun {
             Some(_) => return Err(invalid("written by a newer version")),
             None => return Err(invalid("not the result of a run")),
         }
+
         Ok(Self {
             publish: read_interval_log(&dir.join("publish.hlog"))?,
             end_to_end: read_interval_log(&dir.join("end_to_end.hlog"))?,
@@ -91,8 +95,10 @@ fn read_interval_log(path: &Path) -> Result<Vec<SparseHistogram>, Error> {
     if !path.exists() {
         return Ok(Vec::new());
     }
+
     let bytes = fs::read(path).map_err(Error::io(format!("read {}", path.display())))?;
     let corrupt = || Error::new(ErrorKind::Usage, format!("{} is corrupt", path.display()));
+
     let mut histograms = Vec::new();
     for entry in IntervalLogIterator::new(&bytes) {
         if let LogEntry::Interval(interval) = entry.map_err(|_| corrupt())? {
@@ -105,5 +111,6 @@ fn read_interval_log(path: &Path) -> Result<Vec<SparseHistogram>, Error> {
             histograms.push(SparseHistogram::from_histogram(&latencies));
         }
     }
+
     Ok(histograms)
 }

@@ -38,6 +38,7 @@ impl MaybeTlsStream {
         while session.is_handshaking() {
             session.complete_io(&mut tcp)?;
         }
+
         session.set_buffer_limit(Some(TLS_BUFFER_BYTES));
         let tls = Some(Box::new(TlsState {
             session,
@@ -67,12 +68,14 @@ impl Read for MaybeTlsStream {
         let Some(tls) = &mut self.tls else {
             return self.tcp.read(buffer);
         };
+
         if !has_unread {
             tls.unread = 0..self.tcp.read(&mut tls.received)?;
             if tls.unread.is_empty() {
                 return Ok(0);
             }
         }
+
         while tls.plaintext_bytes == 0 && !tls.unread.is_empty() {
             match tls
                 .session
@@ -82,10 +85,12 @@ impl Read for MaybeTlsStream {
                 0 => return Ok(0),
                 count => tls.unread.start += count,
             }
+
             let state = tls.session.process_new_packets();
             let state = state.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
             tls.plaintext_bytes = state.plaintext_bytes_to_read();
         }
+
         let count = tls.session.reader().read(buffer)?;
         tls.plaintext_bytes = tls.plaintext_bytes.saturating_sub(count);
         Ok(count)

@@ -88,6 +88,7 @@ mod tests {
         for n in 1..=samples {
             record(&mut latencies, Duration::from_micros(n));
         }
+
         let summary = LatencySummary::from_histogram(&latencies).unwrap();
         let percentiles = summary.percentiles();
         assert_eq!(percentiles.map(|p| p.is_some()), reported, "{samples}");

@@ -81,6 +81,7 @@ impl AxisScale {
                 let steps = [1.0, 2.0, 5.0, 10.0].map(|n| n * power);
                 let step = steps.into_iter().find(|step| *step >= step_min);
                 let step = step.unwrap_or(step_min);
+
                 let first = (low / step).ceil() as i64;
                 let last = (high / step).floor() as i64;
                 let values = (first..=last).map(|n| n as f64 * step);
@@ -132,10 +133,12 @@ fn axis_range(scale: AxisScale, values: impl Iterator<Item = f64>) -> (f64, f64)
     let (low, high) = positions.fold((f64::MAX, f64::MIN), |(low, high), position| {
         (low.min(position), high.max(position))
     });
+
     // There are no values.
     if low > high {
         return (0.0, 1.0);
     }
+
     let low = match scale {
         AxisScale::Linear | AxisScale::Percentile => low.min(0.0),
         AxisScale::Log => low - 0.05,
@@ -144,6 +147,7 @@ fn axis_range(scale: AxisScale, values: impl Iterator<Item = f64>) -> (f64, f64)
     if high - low < 1e-6 {
         return (low, low + 1.0);
     }
+
     (low, high)
 }
 
@@ -154,14 +158,17 @@ impl Chart {
         let x_range = axis_range(self.x.scale, points().map(|point| point.x));
         let y_range = axis_range(self.y.scale, points().map(|point| point.y));
         let area = PlotArea { x_range, y_range };
+
         let mut out = format!(
             "<svg viewBox=\"0 0 {CHART_WIDTH} {CHART_HEIGHT}\" role=\"img\" aria-label=\"{}\">\n",
             escape_html(&self.title)
         );
         self.draw_axes(&area, &mut out);
+
         for (index, series) in self.series.iter().enumerate() {
             let colour = COLOURS[index % COLOURS.len()];
             self.draw_series(series, colour, &area, &mut out);
+
             let y = MARGIN_TOP + 14.0 + LEGEND_LINE_HEIGHT * index as f64;
             let x = CHART_WIDTH - MARGIN_RIGHT + 10.0;
             push_line(
@@ -172,6 +179,7 @@ impl Chart {
                 ),
             );
         }
+
         out + "</svg>\n"
     }
 
@@ -179,6 +187,7 @@ impl Chart {
     fn draw_axes(&self, area: &PlotArea, out: &mut String) {
         let bottom = CHART_HEIGHT - MARGIN_BOTTOM;
         let right = CHART_WIDTH - MARGIN_RIGHT;
+
         for (position, label) in self.x.scale.ticks(area.x_range.0, area.x_range.1) {
             let x = area.x(position);
             push_line(
@@ -190,6 +199,7 @@ impl Chart {
                 ),
             );
         }
+
         for (position, label) in self.y.scale.ticks(area.y_range.0, area.y_range.1) {
             let y = area.y(position);
             push_line(
@@ -202,6 +212,7 @@ impl Chart {
                 ),
             );
         }
+
         let middle = (MARGIN_LEFT + right) / 2.0;
         let below = CHART_HEIGHT - 10.0;
         push_line(
@@ -224,6 +235,7 @@ impl Chart {
             let x = area.x(self.x.scale.position(point.x));
             (x, area.y(self.y.scale.position(point.y)))
         };
+
         if series.joined {
             for uncertain in [false, true] {
                 let path = path_data(series, uncertain, coordinates);
@@ -238,6 +250,7 @@ impl Chart {
                 );
             }
         }
+
         if !series.joined || series.points.len() <= MARKED_POINTS_MAX {
             for point in &series.points {
                 let (x, y) = coordinates(point);
@@ -268,6 +281,7 @@ fn path_data(
         if to.uncertain != uncertain {
             continue;
         }
+
         let (x0, y0) = coordinates(from);
         let (x, y) = coordinates(to);
         if pen != Some((x0, y0)) {
@@ -276,6 +290,7 @@ fn path_data(
         push_line(&mut path, &format!("L{x:.1} {y:.1}"));
         pen = Some((x, y));
     }
+
     path.replace('\n', "")
 }
 
@@ -340,11 +355,13 @@ mod tests {
                 joined: true,
             }],
         };
+
         let svg = chart.to_svg();
         assert!(
             svg.contains("a &lt; b") && svg.contains("99 %") && svg.contains(">50<"),
             "{svg}"
         );
+
         let circles = svg.lines().filter_map(|line| {
             let rest = line.strip_prefix("<circle cx=\"")?;
             rest.split('"').next()?.parse::<f64>().ok()
@@ -361,6 +378,7 @@ mod tests {
             let ticks = scale.ticks(low, high).into_iter();
             ticks.map(|(_, label)| label).collect::<Vec<_>>().join(" ")
         };
+
         assert_eq!(labels(AxisScale::Linear, 0.0, 10.0), "0 2 4 6 8 10");
         assert_eq!(
             labels(AxisScale::Linear, 0.0, 45_000.0),

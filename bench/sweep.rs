@@ -80,6 +80,7 @@ pub fn sweep(
 ) -> Result<SweepOutcome, Error> {
     validate_sweep(settings, rates)?;
     files::create_dir(&settings.out)?;
+
     let mut points = Vec::new();
     let mut try_rate = |rate: f64| -> Result<bool, Error> {
         for attempt in 1..=ATTEMPTS_PER_RATE {
@@ -88,10 +89,12 @@ pub fn sweep(
                 attempt => format!("rate-{rate:.0}-{attempt}"),
             };
             on_progress(&format!("{dir_name}:"));
+
             let mut settings = settings.clone();
             settings.load.rate = ProduceRate::PerSecond(rate);
             settings.out = settings.out.join(&dir_name);
             let outcome = run(&settings, command, stop, on_progress)?;
+
             let valid = outcome.valid;
             points.push(SweepPoint::new(dir_name, rate, outcome));
             if valid || stop.is_requested() {
@@ -100,10 +103,12 @@ pub fn sweep(
         }
         Ok(false)
     };
+
     let saturated = match rates {
         SweepRates::Listed(rates) => try_listed_rates(rates, stop, &mut try_rate)?,
         SweepRates::DoublingFrom(rate) => search_highest_rate(*rate, stop, &mut try_rate)?,
     };
+
     points.sort_by(|a, b| a.requested_rate_per_s.total_cmp(&b.requested_rate_per_s));
     let valid = points.iter().filter(|point| point.valid);
     let highest = valid
@@ -115,6 +120,7 @@ pub fn sweep(
         saturated,
         points,
     };
+
     files::write_text(&settings.out, "sweep.json", &files::to_json(&sweep)?)?;
     files::write_text(
         &settings.out,
@@ -129,6 +135,7 @@ fn validate_sweep(settings: &RunSettings, rates: &SweepRates) -> Result<(), Erro
     if !settings.mode.produces() {
         return Err(Error::usage("a sweep needs a mode that writes"));
     }
+
     let rates = match rates {
         SweepRates::Listed(rates) => rates.as_slice(),
         SweepRates::DoublingFrom(rate) => std::slice::from_ref(rate),
@@ -138,6 +145,7 @@ fn validate_sweep(settings: &RunSettings, rates: &SweepRates) -> Result<(), Erro
         let message = format!("a sweep needs rates above 0 and at most {RATE_MAX}");
         return Err(Error::usage(message));
     }
+
     Ok(())
 }
 
@@ -176,11 +184,13 @@ fn search_highest_rate(
     let Some(mut reached) = reached else {
         return Ok(true);
     };
+
     let mut missed = rate;
     for _ in 0..BISECTION_STEPS {
         if stop.is_requested() {
             break;
         }
+
         let middle = ((reached + missed) / 2.0).round();
         if try_rate(middle)? {
             reached = middle;
@@ -188,6 +198,7 @@ fn search_highest_rate(
             missed = middle;
         }
     }
+
     Ok(true)
 }
 
@@ -197,6 +208,7 @@ fn sweep_verdict(sweep: &SweepOutcome) -> String {
     let Some(rate) = sweep.highest_valid_rate_per_s else {
         return "No run is valid: the table shows why".to_owned();
     };
+
     let is_higher = |point: &SweepPoint| point.requested_rate_per_s > rate;
     let limit = if sweep.points.iter().any(is_higher) {
         "the table shows why no higher one is valid"
@@ -210,6 +222,7 @@ fn sweep_verdict(sweep: &SweepOutcome) -> String {
 fn render_sweep(settings: &RunSettings, sweep: &SweepOutcome) -> String {
     let mut body = format!("<p>{}.</p>\n", sweep_verdict(sweep));
     body += &latency_by_load_chart(sweep).to_svg();
+
     body += "<p>Hollow and dashed where a run is not valid.</p>\n<table><tr><th>records/s</th>\
         <th>reached</th><th>p50 &micro;s</th><th>p99 &micro;s</th><th>p99.9 &micro;s</th>\
         <th>max &micro;s</th><th>valid</th></tr>\n";
@@ -233,6 +246,7 @@ fn render_sweep(settings: &RunSettings, sweep: &SweepOutcome) -> String {
         );
     }
     body = report::close_latency_table(&body);
+
     body += &format!("<pre>{}</pre>\n", escape_html(&sweep.command.join(" ")));
     report::render_page(&format!("{} by load", settings.target.topic), &body)
 }
@@ -248,6 +262,7 @@ fn latency_by_load_chart(sweep: &SweepOutcome) -> Chart {
         ("publish max", |point| Some(point.publish_latency_us?.max)),
         ("end to end p99", |point| point.end_to_end_latency_us?.p99),
     ];
+
     let series = selectors.map(|(name, select)| {
         let points = sweep.points.iter().filter_map(|point| {
             Some(DataPoint {
@@ -262,6 +277,7 @@ fn latency_by_load_chart(sweep: &SweepOutcome) -> Chart {
             joined: true,
         }
     });
+
     Chart {
         title: "Latency by load".to_owned(),
         x: Axis {
@@ -290,6 +306,7 @@ mod tests {
             tried.push(rate);
             Ok(rate <= limit)
         };
+
         let saturated = search_highest_rate(from, &StopSignal::default(), &mut try_rate).unwrap();
         assert!(saturated);
         assert_eq!(tried, expected);
@@ -311,6 +328,7 @@ mod tests {
                 publish_latency_us: None,
                 end_to_end_latency_us: None,
             });
+
             let text = sweep_verdict(&SweepOutcome {
                 command: Vec::new(),
                 points: points.into(),
@@ -329,6 +347,7 @@ mod tests {
             &[1000.0, 2000.0, 4000.0, 8000.0, 6000.0, 5000.0, 5500.0],
         );
         check(1000.0, 10.0, &[1000.0]);
+
         let stop = StopSignal::default();
         stop.request();
         let mut count = 0;

@@ -74,6 +74,7 @@ impl RunTotals {
         let latest = &mut self.latest;
         latest.published.reset();
         latest.consumed.reset();
+
         for stats in published {
             let spare = &mut self.spare.0;
             spare.reset();
@@ -83,14 +84,17 @@ impl RunTotals {
                 self.slots.entry(*index).or_default().merge(*slot);
             }
         }
+
         for stats in consumed {
             let spare = &mut self.spare.1;
             spare.reset();
             stats.swap(spare);
             latest.consumed.merge(spare);
         }
+
         self.published.merge(&latest.published);
         self.consumed.merge(&latest.consumed);
+
         let interval = IntervalLatencies {
             start: self.collected_at.since(self.published.window.begin),
             duration: now.since(self.collected_at),

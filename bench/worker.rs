@@ -86,6 +86,7 @@ impl ProducerWorker {
             let data = EventData::new_u64(index as u64);
             epoll::add(&epoll, &connection.socket, data, EventFlags::IN).map_err(io_error)?;
         }
+
         let window = stats.lock().window;
         Ok(Self {
             connections,
@@ -117,15 +118,18 @@ impl ProducerWorker {
         loop {
             let now = clock::now();
             let stopped = self.stop.is_requested();
+
             self.renew_sessions(now)?;
             if !stopped {
                 self.start_due_requests(now)?;
             }
             self.flush()?;
+
             let done = stopped || now >= self.window.end && self.is_schedule_finished();
             if done && self.in_flight == 0 {
                 return Ok(());
             }
+
             let drain_timeout = if stopped {
                 STOPPED_DRAIN_TIMEOUT
             } else {
@@ -134,6 +138,7 @@ impl ProducerWorker {
             if now >= self.sending_end(stopped) + drain_timeout {
                 return Ok(());
             }
+
             self.poll_sockets(&mut events)?;
         }
     }
@@ -201,10 +206,12 @@ impl ProducerWorker {
                     if intended > due_through || full {
                         break;
                     }
+
                     schedule.advance();
                     let index = self.next_connection;
                     self.next_connection = (index + 1) % self.connections.len();
                     let connection = &mut self.connections[index];
+
                     let request = RequestStart {
                         intended,
                         started: clock::now(),
@@ -229,6 +236,7 @@ impl ProducerWorker {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -248,6 +256,7 @@ impl ProducerWorker {
         let connection = &mut self.connections[index];
         let is_throttled = connection.socket.throttled_until().is_some();
         let blocked = !is_throttled && !connection.socket.flush()?;
+
         if blocked != connection.write_blocked {
             connection.write_blocked = blocked;
             let mut flags = EventFlags::IN;
@@ -256,6 +265,7 @@ impl ProducerWorker {
             epoll::modify(&self.epoll, &connection.socket, data, flags)
                 .map_err(|errno| Error::io("watch a socket")(errno.into()))?;
         }
+
         if self.without_acks && !blocked && !connection.in_flight.is_empty() {
             let now = clock::now();
             let mut stats = self.stats.lock();
@@ -264,6 +274,7 @@ impl ProducerWorker {
                 stats.record_acknowledged(request, now);
             }
         }
+
         Ok(())
     }
 
@@ -276,6 +287,7 @@ impl ProducerWorker {
             }
             _ => STOP_CHECK_INTERVAL,
         };
+
         let throttled = self
             .connections
             .iter()
@@ -285,11 +297,13 @@ impl ProducerWorker {
             .map_or(STOP_CHECK_INTERVAL, |end| end.since(now));
         let timeout =
             clock::to_timespec(until_next.min(until_unthrottled).min(STOP_CHECK_INTERVAL));
+
         events.clear();
         match epoll::wait(&self.epoll, spare_capacity(events), Some(&timeout)) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(errno) => return Err(Error::io("wait for sockets")(errno.into())),
         }
+
         for event in events.iter() {
             let data = event.data;
             let flags = event.flags;
@@ -301,6 +315,7 @@ impl ProducerWorker {
                 self.receive(index)?;
             }
         }
+
         Ok(())
     }
 
@@ -318,6 +333,7 @@ impl ProducerWorker {
         let connection = &mut self.connections[index];
         let now = clock::now();
         let mut stats = self.stats.lock();
+
         while let Some(frame) = connection.socket.next_frame()? {
             let (request_index, outcome) = connection
                 .codec
@@ -325,12 +341,14 @@ impl ProducerWorker {
             let Some(request) = connection.in_flight.remove(request_index) else {
                 continue;
             };
+
             self.in_flight -= 1;
             match outcome {
                 ProduceOutcome::Acknowledged => stats.record_acknowledged(request, now),
                 ProduceOutcome::Refused(reason) => stats.record_refused(reason),
             }
         }
+
         Ok(())
     }
 
@@ -340,11 +358,13 @@ impl ProducerWorker {
         let now = clock::now();
         let end = self.sending_end(self.stop.is_requested());
         let mut stats = self.stats.lock();
+
         for connection in &mut self.connections {
             for request in connection.in_flight.drain(..) {
                 stats.record_unanswered(request, now);
             }
         }
+
         if let Pacing::OpenLoop(schedule) = &mut self.pacing {
             while schedule.peek() < end.min(now) {
                 stats.record_unsent(schedule.peek());

@@ -66,6 +66,7 @@ impl KafkaLayout {
         let client =
             Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
         let topic = find_or_create_topic(&client, target).await?;
+
         let mut leaders: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for index in 0..target.partitions {
             let index = PartitionIndex(index);
@@ -76,6 +77,7 @@ impl KafkaLayout {
             };
             leaders.entry(leader).or_default().push(index);
         }
+
         let spans = fetch_spans(&client, target).await?;
         let mut layout = Self {
             leaders: Vec::new(),
@@ -86,6 +88,7 @@ impl KafkaLayout {
             let leader = describe_leader(&client, node, led_spans.collect()).await?;
             layout.leaders.push(leader);
         }
+
         Ok(layout)
     }
 
@@ -97,6 +100,7 @@ impl KafkaLayout {
     ) -> Result<Vec<KafkaProduceCodec>, Error> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(0));
+
         let load = &settings.load;
         let assignments = assign_shared(&self.spans_by_leader(), load.connections);
         let codecs = (1..).zip(assignments).map(|(seed, assignment)| {
@@ -169,6 +173,7 @@ async fn find_or_create_topic(
             outcome?;
         }
     }
+
     let mut topics = client.topics(TopicFilter::Named(&[name])).await?;
     let topic = topics.remove(name).ok_or_else(|| {
         Error::new(
@@ -176,6 +181,7 @@ async fn find_or_create_topic(
             format!("the cluster's metadata has no topic '{name}'"),
         )
     })?;
+
     target.check_topic(topic.partitions.len(), replication_factor(&topic))?;
     Ok(topic)
 }
@@ -198,6 +204,7 @@ async fn fetch_spans(
             (partition, position)
         });
         let responses = client.list_offsets(partitions.collect(), Isolation::Uncommitted);
+
         let mut offsets = BTreeMap::new();
         for (partition, offset) in responses.await {
             let offset = offset?.offset.unwrap_or_default();
@@ -205,8 +212,10 @@ async fn fetch_spans(
         }
         Ok::<_, Error>(offsets)
     };
+
     let earliest = list_offsets(OffsetSpec::Earliest).await?;
     let end = list_offsets(OffsetSpec::Latest).await?;
+
     let spans = earliest.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
         Some((index, PartitionSpan { index, first, end }))
@@ -225,9 +234,11 @@ async fn describe_leader(
         let message = format!("broker {node} leads partitions but is missing from the metadata");
         return Err(Error::new(ErrorKind::Refused, message));
     };
+
     let address = broker.address();
     let connection = client.open_connection(&address).await?;
     let versions = connection.versions();
+
     Ok(LeaderBroker {
         address,
         partitions,
@@ -248,11 +259,13 @@ async fn fetch_durability(
     if let Some(replicas) = replication_factor(topic) {
         settings.push(("replicas".to_owned(), replicas.to_string()));
     }
+
     let mut resources = vec![("topic", ConfigResource::Topic(target.topic.clone()))];
     let metadata = client.cached_metadata();
     if let Some(node) = metadata.brokers.keys().next() {
         resources.push(("broker", ConfigResource::Broker(*node)));
     }
+
     for (scope, resource) in resources {
         let entries = client.describe_configs(&resource).await.unwrap_or_default();
         let configs = entries.into_iter();
@@ -260,5 +273,6 @@ async fn fetch_durability(
             configs.filter_map(|entry| protocol::durability_entry(scope, &entry.name, entry.value)),
         );
     }
+
     settings
 }

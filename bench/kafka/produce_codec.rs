@@ -72,6 +72,7 @@ impl KafkaProduceCodec {
             next_correlation_id: 0,
             in_flight: VecDeque::new(),
         };
+
         if let Some(bytes) = codec.template.fixed_bytes() {
             // Encode each request with a placeholder batch, and keep the bytes around it.
             let batch = Bytes::from(vec![0; bytes]);
@@ -82,6 +83,7 @@ impl KafkaProduceCodec {
                     ErrorKind::Protocol,
                     "the encoded request has no separate part for its batch",
                 ))?;
+
                 Ok(ProduceEnvelope {
                     head: parts[..batch_index].concat(),
                     tail: parts[batch_index + 1..].concat(),
@@ -89,6 +91,7 @@ impl KafkaProduceCodec {
             });
             codec.envelopes = envelopes.collect::<Result<_, Error>>()?;
         }
+
         Ok(codec)
     }
 
@@ -118,6 +121,7 @@ impl KafkaProduceCodec {
             topic_data: Array::from(vec![data]),
             ..ProduceRequest::default()
         };
+
         let key = ApiKey::Produce;
         let version = self.version;
         let mut encoder = Encoder::request(key, version, correlation_id, Some(CLIENT_ID));
@@ -139,12 +143,14 @@ impl KafkaProduceCodec {
         if self.acks != Acks::None {
             self.in_flight.push_back(correlation_id);
         }
+
         if let Some(envelope) = self.envelopes.get_mut(index) {
             let id_range = CORRELATION_ID_POSITION..CORRELATION_ID_POSITION + 4;
             envelope.head[id_range].copy_from_slice(&correlation_id.to_be_bytes());
             let batch = self.template.stamp(intended);
             return socket.send([&envelope.head, batch, &envelope.tail]);
         }
+
         // A compressed batch varies in length, so the whole request is encoded each time.
         let batch = Bytes::copy_from_slice(self.template.stamp(intended));
         for part in self.encode(self.partitions[index], correlation_id, batch)? {
@@ -161,6 +167,7 @@ impl KafkaProduceCodec {
             let message = "a Produce response matches no request, or arrived out of order";
             return Err(Error::new(ErrorKind::Protocol, message));
         }
+
         let response = ProduceResponse::decode(self.version, body)?;
         let topics = response.responses.iter();
         let mut error_codes = topics.flat_map(|topic| {
@@ -169,6 +176,7 @@ impl KafkaProduceCodec {
                 .map(|partition| partition.error_code)
                 .collect::<Vec<_>>()
         });
+
         let outcome = match error_codes.find(|code| !code.is_none()) {
             None => ProduceOutcome::Acknowledged,
             Some(code) => ProduceOutcome::Refused(code.to_string()),

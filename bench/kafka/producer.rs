@@ -23,6 +23,7 @@ impl KafkaLibraryProducer {
     pub(crate) async fn connect(settings: &RunSettings) -> Result<Self, Error> {
         let target = &settings.target;
         let load = &settings.load;
+
         let options = ClientOptions {
             client_id: CLIENT_ID.to_owned(),
             request_timeout: target.request_timeout,
@@ -30,6 +31,7 @@ impl KafkaLibraryProducer {
         };
         let client =
             Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
+
         let acks = match load.acks {
             crate::Acks::None => Acks::None,
             crate::Acks::Leader => Acks::Leader,
@@ -42,6 +44,7 @@ impl KafkaLibraryProducer {
             buffered_bytes_max: BUFFERED_BYTES_MAX,
             ..ProducerOptions::default()
         };
+
         Ok(Self {
             producer: corelog_client::Producer::new(&client, options)?,
             topic: target.topic.clone(),
@@ -80,6 +83,7 @@ impl KafkaLibraryProducer {
             };
             deliveries.push(self.producer.send(record).await?);
         }
+
         for delivery in deliveries {
             delivery.await?;
         }

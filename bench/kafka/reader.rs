@@ -71,6 +71,7 @@ impl FetchReader {
         let (socket, session) =
             LoginSession::open(&leader.address, Framing::Kafka, &target.security)?;
         socket.set_read_timeout(RESPONSE_TIMEOUT)?;
+
         let partitions = leader.partitions.iter().map(|span| {
             let progress = FetchProgress {
                 next: if reads_history { span.first } else { span.end },
@@ -78,6 +79,7 @@ impl FetchReader {
             };
             (span.index.0, progress)
         });
+
         Ok(Self {
             socket,
             session,
@@ -112,11 +114,14 @@ impl FetchReader {
             clock::sleep_until(end.min(clock::now() + wait));
             return Ok(());
         }
+
         if self.session.needs_renewal(clock::now()) {
             self.session.renew(&mut self.socket)?;
         }
+
         self.send_fetch()?;
         self.requested_at = clock::now();
+
         loop {
             if let Some(frame) = self.socket.next_frame()? {
                 self.frame = Some(frame);
@@ -136,6 +141,7 @@ impl FetchReader {
         let Some(frame) = self.frame.take() else {
             return Ok(());
         };
+
         let frame = self.socket.bytes(frame);
         let (header, body) = ResponseHeader::decode(ApiKey::Fetch, self.version, frame)?;
         if header.correlation_id != self.correlation_id {
@@ -144,8 +150,10 @@ impl FetchReader {
                 "a Fetch response arrived out of order",
             ));
         }
+
         let response = FetchResponse::decode(self.version, body)?;
         check_fetch_error(response.error_code)?;
+
         let mut records = 0;
         let mut bytes = 0;
         for topic in response.responses.iter() {
@@ -156,12 +164,14 @@ impl FetchReader {
                     ErrorKind::Protocol,
                     "a Fetch response has a partition that was not requested",
                 ))?;
+
                 for batch in iter_batches(partition.records.bytes().unwrap_or_default()) {
                     let (header, batch) = batch?;
                     // A response may begin with records that were already read.
                     if header.last_offset() < progress.next {
                         continue;
                     }
+
                     progress.next = header.next_offset();
                     records += u64::try_from(header.record_count).unwrap_or(0);
                     bytes += batch.len() as u64;
@@ -171,10 +181,12 @@ impl FetchReader {
                 }
             }
         }
+
         let throttle_ms = response.throttle_time_ms;
         // The response borrows the socket's input.
         drop(response);
         self.socket.throttle(throttle_ms);
+
         if records > 0 {
             stats.record_response(records, bytes, self.requested_at, self.received_at);
         }
@@ -203,12 +215,14 @@ impl FetchReader {
             topics: vec![topic].into(),
             ..FetchRequest::default()
         };
+
         let correlation_id = self.correlation_id.wrapping_add(1);
         let key = ApiKey::Fetch;
         let version = self.version;
         let mut encoder = Encoder::request(key, version, correlation_id, Some(CLIENT_ID));
         request.encode(version, &mut encoder);
         let parts = encoder.finish()?;
+
         self.correlation_id = correlation_id;
         for part in parts {
             self.socket.send([&part, &[], &[]])?;

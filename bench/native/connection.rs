@@ -64,6 +64,7 @@ pub(super) fn open_connection(
 ) -> Result<(FramedSocket, LoginSession, u16), Error> {
     let (mut socket, session) = LoginSession::open(address, Framing::Native, security)?;
     socket.set_read_timeout(HELLO_TIMEOUT)?;
+
     let ranges = Api::ALL
         .into_iter()
         .map(supported_versions)
@@ -78,6 +79,7 @@ pub(super) fn open_connection(
         ranges: ranges.collect(),
     };
     send_frame(&mut socket, encode(0, 0, &hello, Vec::new())?)?;
+
     let requested_at = clock::now();
     let frame = loop {
         if let Some(frame) = socket.next_frame()? {
@@ -88,12 +90,14 @@ pub(super) fn open_connection(
             return Err(Error::new(ErrorKind::Unreachable, message));
         }
     };
+
     let meta = response_meta(socket.bytes(frame), Api::Hello, 1)?;
     let response = meta.read::<HelloResponse>()?;
     if response.error != 0 {
         let message = format!("a Hello was refused: {}", response.message);
         return Err(Error::new(ErrorKind::Refused, message));
     }
+
     let mut ranges = response.ranges.iter().map(|range| ApiRange {
         api: range.api.to_native(),
         min: range.min.to_native(),
@@ -106,6 +110,7 @@ pub(super) fn open_connection(
         let message = format!("the broker and the benchmark have no version of {api:?} in common");
         Error::new(ErrorKind::Protocol, message)
     })?;
+
     Ok((socket, session, version))
 }
 
@@ -128,6 +133,7 @@ pub(super) fn response_meta(frame: &[u8], api: Api, version: u16) -> Result<Fram
     if header.is_response() && (header.api, header.version) == (api.number(), version) {
         return Ok(meta);
     }
+
     // A broker that rejects a request as a whole sends a Hello response with the reason.
     let refusal = if (header.api, header.version) == (Api::Hello.number(), 1) {
         meta.read::<HelloResponse>()?.message.as_str()

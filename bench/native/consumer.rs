@@ -53,6 +53,7 @@ impl NativeLibraryConsumer {
                 if reads_history { span.first } else { span.end },
             )
         };
+
         let consumer = runtime.block_on(async {
             let client = connect_client(target, Some(target.request_timeout)).await?;
             let builder = client
@@ -61,6 +62,7 @@ impl NativeLibraryConsumer {
                 .positions(spans.iter().map(start).collect());
             Ok::<_, Error>(builder.build().await?)
         })?;
+
         let now = clock::now();
         Ok(Self {
             consumer,
@@ -112,10 +114,12 @@ impl NativeLibraryConsumer {
                     self.received_at,
                 ),
             }
+
             let parts = record.key.iter().chain(&record.value);
             records += 1;
             bytes += parts.map(Bytes::len).sum::<usize>() as u64;
         }
+
         if records > 0 {
             stats.record_response(records, bytes, self.polled_at, self.received_at);
         }

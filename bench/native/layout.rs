@@ -51,6 +51,7 @@ impl NativeLayout {
         let client = connect_client(target, None).await?;
         find_or_create_topic(&client, target).await?;
         let spans = fetch_spans(&client, target).await?;
+
         // The leaders of a new topic may already respond before the queried node has learnt of
         // them.
         let deadline = clock::now() + LEADER_WAIT_MAX;
@@ -61,6 +62,7 @@ impl NativeLayout {
                 Err(_) => tokio::time::sleep(LEADER_POLL_INTERVAL).await,
             }
         };
+
         Ok(Self {
             leaders,
             durability: fetch_durability(&client, &target.topic).await,
@@ -75,6 +77,7 @@ impl NativeLayout {
     ) -> Result<Vec<NativeProduceCodec>, Error> {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(0));
+
         let load = &settings.load;
         let assignments = assign_shared(&self.spans_by_leader(), load.connections);
         let codecs = (1..).zip(assignments).map(|(seed, assignment)| {
@@ -153,9 +156,11 @@ fn group_by_leader(
             let message = format!("partition {} of '{}' is offline", span.index, topic.name);
             return Err(Error::new(ErrorKind::Refused, message));
         };
+
         let address = client.leader_address(partition)?;
         by_address.entry(address).or_default().push(*span);
     }
+
     let leaders = by_address
         .into_iter()
         .map(|(address, partitions)| LeaderCore {
@@ -173,11 +178,13 @@ async fn find_or_create_topic(client: &Client, target: &BenchTarget) -> Result<(
     if let Some(replicas) = target.replicas {
         new_topic = new_topic.replicas(replicas);
     }
+
     let exists = ErrorCode::TOPIC_ALREADY_EXISTS.0;
     match client.create_topic(name, new_topic).await {
         Err(error) if error.code() != Some(exists) => return Err(error.into()),
         _ => {}
     }
+
     let topic = client.topic(name).await?;
     let description = client.describe_topic(name).await.ok();
     target.check_topic(
@@ -192,8 +199,10 @@ async fn fetch_spans(client: &Client, target: &BenchTarget) -> Result<Vec<Partit
         let positions = (0..target.partitions).map(|index| (PartitionIndex(index), position));
         client.offsets(&target.topic, &positions.collect()).await
     };
+
     let earliest = list_offsets(Position::Earliest).await?;
     let end: BTreeMap<PartitionIndex, Offset> = list_offsets(Position::Latest).await?;
+
     let spans = earliest.into_iter().filter_map(|(index, first)| {
         let end = *end.get(&index)?;
         Some(PartitionSpan { index, first, end })
@@ -207,6 +216,7 @@ async fn fetch_durability(client: &Client, topic: &str) -> Vec<(String, String)>
     let Ok(description) = client.describe_topic(topic).await else {
         return Vec::new();
     };
+
     let mut settings = vec![("replicas".to_owned(), description.replicas.to_string())];
     let configs = description.configs.into_iter();
     settings.extend(

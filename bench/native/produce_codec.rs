@@ -94,6 +94,7 @@ impl NativeProduceCodec {
         let (socket, session, version) =
             open_connection(&self.leader.address, Api::Produce, security)?;
         self.version = version;
+
         if let Some(bytes) = self.template.fixed_bytes() {
             let batch = Bytes::from(vec![0; bytes]);
             let heads = self.leader.partitions.iter().map(|span| {
@@ -103,6 +104,7 @@ impl NativeProduceCodec {
             });
             self.heads = heads.collect::<Result<_, Error>>()?;
         }
+
         Ok((socket, session))
     }
 
@@ -125,6 +127,7 @@ impl NativeProduceCodec {
             timeout_ms: PRODUCE_TIMEOUT_MS,
             parts: vec![part],
         };
+
         let batch = vec![batch];
         Ok(match self.version {
             1 => encode(correlation_id, 0, &request, batch)?,
@@ -144,10 +147,12 @@ impl NativeProduceCodec {
         let index = self.next_partition;
         self.next_partition = (index + 1) % self.leader.partitions.len();
         self.in_flight.push_back(correlation_id);
+
         if let Some(head) = self.heads.get_mut(index) {
             let batch = self.template.stamp(intended);
             return socket.send([head.set_correlation_id(correlation_id), batch, &[]]);
         }
+
         // A compressed batch varies in length, so the whole request is encoded each time.
         let batch = Bytes::copy_from_slice(self.template.stamp(intended));
         let partition = self.leader.partitions[index].index;
@@ -173,6 +178,7 @@ impl NativeProduceCodec {
             return Err(Error::new(ErrorKind::Protocol, message));
         };
         self.in_flight.remove(index);
+
         let meta = response_meta(frame, Api::Produce, self.version)?;
         let error = match header.version {
             1 => {
@@ -185,6 +191,7 @@ impl NativeProduceCodec {
             }
             _ => None,
         };
+
         match error.map(ErrorCode) {
             Some(ErrorCode::NONE) => Ok((index, ProduceOutcome::Acknowledged)),
             Some(code) => Ok((index, ProduceOutcome::Refused(code.to_string()))),
@@ -223,6 +230,7 @@ mod tests {
             )
             .unwrap()
         };
+
         let mut head = RequestHead::from_encoded(&request(0)[0]).unwrap();
         for correlation_id in [1, 77, u64::MAX] {
             assert_eq!(

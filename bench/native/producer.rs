@@ -31,6 +31,7 @@ impl NativeLibraryProducer {
             crate::Acks::None | crate::Acks::Leader => Acks::Committed,
             crate::Acks::All => Acks::All,
         };
+
         let client = connect_client(target, Some(target.request_timeout)).await?;
         let builder = client
             .producer(&target.topic)
@@ -68,6 +69,7 @@ impl NativeLibraryProducer {
             record.key = records.key();
             acks.push(self.0.send(record).await?);
         }
+
         for ack in acks {
             ack.await?;
         }

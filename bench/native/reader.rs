@@ -68,11 +68,13 @@ impl SubscriptionReader {
     ) -> Result<Self, Error> {
         let (mut socket, session, _) = open_connection(&leader.address, Api::Subscribe, security)?;
         socket.set_read_timeout(POLL_TIMEOUT)?;
+
         let starts = leader.partitions.iter().map(|span| SubscriptionProgress {
             next: if reads_history { span.first } else { span.end },
             end: span.end,
         });
         let partitions: Vec<SubscriptionProgress> = starts.collect();
+
         let parts = leader.partitions.iter().zip(&partitions);
         let parts = parts.map(|(span, progress)| FetchPart {
             topic: leader.topic.0,
@@ -90,6 +92,7 @@ impl SubscriptionReader {
             &mut socket,
             encode(SUBSCRIPTION_ID, 0, &request, Vec::new())?,
         )?;
+
         let now = clock::now();
         Ok(Self {
             socket,
@@ -119,6 +122,7 @@ impl SubscriptionReader {
         if self.session.needs_renewal(self.polled_at) {
             self.session.renew(&mut self.socket)?;
         }
+
         loop {
             self.frame = self.socket.next_frame()?;
             if self.frame.is_some() {
@@ -137,6 +141,7 @@ impl SubscriptionReader {
         let Some(frame) = self.frame.take() else {
             return Ok(());
         };
+
         let frame = self.socket.bytes(frame);
         let meta = response_meta(frame, Api::Subscribe, 1)?;
         let header = *meta.header();
@@ -145,6 +150,7 @@ impl SubscriptionReader {
         if header.correlation != SUBSCRIPTION_ID || !header.has_more() {
             return Err(Error::new(ErrorKind::Protocol, "the subscription ended"));
         }
+
         let ranges = || {
             response.parts.iter().map(|delivery| PayloadRange {
                 position: delivery.fetched.position.to_native(),
@@ -153,6 +159,7 @@ impl SubscriptionReader {
         };
         check_payload_ranges(ranges(), header.payload_bytes)?;
         let payload = frame.get(header.payload_position()..).unwrap_or_default();
+
         let mut records = 0;
         let mut bytes = 0;
         for (delivery, range) in response.parts.iter().zip(ranges()) {
@@ -163,6 +170,7 @@ impl SubscriptionReader {
                 ErrorKind::Protocol,
                 "the broker sent a partition that is not in the subscription",
             ))?;
+
             let start = range.position as usize;
             let data = payload.get(start..start + range.bytes as usize);
             for batch in iter_batches(data.unwrap_or_default()) {
@@ -173,6 +181,7 @@ impl SubscriptionReader {
                 {
                     continue;
                 }
+
                 progress.next = header.next_offset();
                 records += u64::try_from(header.record_count).unwrap_or(0);
                 bytes += batch.len() as u64;
@@ -181,6 +190,7 @@ impl SubscriptionReader {
                 }
             }
         }
+
         if records > 0 {
             stats.record_response(records, bytes, self.polled_at, self.received_at);
         }
@@ -193,6 +203,7 @@ impl SubscriptionReader {
         if self.owed_credit_bytes < CREDIT_RETURN_BYTES_MIN {
             return Ok(());
         }
+
         let request = CreditRequest {
             subscription: SUBSCRIPTION_ID,
             bytes: std::mem::take(&mut self.owed_credit_bytes),

@@ -41,6 +41,7 @@ impl<T> ColdSort<T> for [T] {
 fn sorting_swaps(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut sources: Vec<usize> = (0..count).collect();
     sources.sort_by(|left, right| compare(*left, *right));
+
     for index in 0..count {
         // An item that was originally before `index` has been swapped away. Follow the swaps to its
         // current index.
@@ -50,6 +51,7 @@ fn sorting_swaps(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering
         }
         sources[index] = source;
     }
+
     sources
 }
 

@@ -90,6 +90,7 @@ const fn multiply_polynomials(a: u32, b: u32) -> u32 {
         product ^= part & EVERY_4TH_BIT << ((i + j) % 4);
         pair += 1;
     }
+
     let low_terms = (product >> 31) as u32;
     let mut high_terms = (product << 1) as u32;
     // Reduce the terms from x^32 upwards, one byte at a time.
@@ -98,6 +99,7 @@ const fn multiply_polynomials(a: u32, b: u32) -> u32 {
         high_terms = (high_terms >> 8) ^ REDUCTION_TABLE[(high_terms & 0xff) as usize];
         byte += 1;
     }
+
     low_terms ^ high_terms
 }
 
@@ -121,12 +123,14 @@ mod tests {
     fn sums_combine_at_any_length() {
         let mut random = crate::Random::new(1);
         let bytes: Vec<u8> = (0..200_000).map(|_| random.next_u64() as u8).collect();
+
         let cuts = (0..200).map(|_| random.below(200_000) as usize);
         for cut in cuts.chain([0, 200_000, 200_000 - 256, 200_000 - 65_536]) {
             let (first, second) = bytes.split_at(cut);
             let crc = crc32c_combine(crc32c(first), crc32c(second), second.len() as u64);
             assert_eq!(crc, crc32c(&bytes), "cut at {cut}");
         }
+
         for length in [1 << 24, (1 << 32) + 5, u64::MAX >> 1] {
             let expected = crc_fast::checksum_combine(CrcAlgorithm::Crc32Iscsi, 7, 9, length);
             assert_eq!(

@@ -78,12 +78,14 @@ impl<T> GroupTable<T> {
             });
             u32::try_from(self.rows.len() - 1).expect("a core has fewer than 2^32 groups")
         });
+
         let vacant = &mut self.rows[row as usize];
         vacant.occupant = Some((id, value));
         let slot = GroupSlot {
             row,
             generation: vacant.generation,
         };
+
         let previous = self.slots_by_id.insert(id, slot);
         assert!(previous.is_none(), "group {id} was inserted twice");
         slot
@@ -191,11 +193,13 @@ mod tests {
         let first = table.insert(GroupId(7), 'a');
         let second = table.insert(GroupId(9), 'b');
         assert_eq!(table.by_slot(first), Some((GroupId(7), &'a')));
+
         assert_eq!(table.remove(&GroupId(7)), Some('a'));
         let third = table.insert(GroupId(8), 'c');
         assert_eq!((table.by_slot(first), table.slot(first)), (None, None));
         assert_eq!(table.by_slot(third), Some((GroupId(8), &'c')));
         assert_eq!(table.slot(GroupId(9)), Some(second));
+
         let groups: Vec<_> = table.iter().map(|(id, value)| (id.0, *value)).collect();
         assert_eq!((groups, table.len()), (vec![(8, 'c'), (9, 'b')], 2));
     }

@@ -151,6 +151,7 @@ impl std::str::FromStr for TopicId {
                 .ok_or(())?;
             *byte = (high * 16 + low) as u8;
         }
+
         if digits.next().is_some() {
             return Err(());
         }

@@ -40,6 +40,7 @@ mod tests {
             );
             assert!(!is_later_incarnation(first, second) && !is_later_incarnation(first, third));
             assert!(third != 0 && !is_later_incarnation(third, third));
+
             // Two directories that replaced the same one: neither is later.
             let other = next_incarnation(first, 7 << 48);
             assert!(
@@ -48,6 +49,7 @@ mod tests {
                     && !is_later_incarnation(second, other)
             );
         }
+
         // Random incarnations that happen to be close have no order.
         assert!(!is_later_incarnation(8, 7) && !is_later_incarnation(7, 8));
     }

@@ -68,6 +68,7 @@ impl MirrorCause {
         } else {
             (local.as_str(), "the other cluster")
         };
+
         Some(match self {
             Self::Other => return None,
             Self::Truncated
@@ -145,8 +146,10 @@ mod tests {
                 message,
                 ..MirrorReport::default()
             };
+
             let at_standby = report.explain(MirrorRole::Mirror, "A");
             assert!(at_standby.contains("delete the mirrored topic at cluster A"));
+
             let at_primary = report.explain(MirrorRole::Writable, "B");
             assert!(at_primary.starts_with("a gap. Keep the topic at cluster B"));
             assert!(!at_primary.contains("delete the mirrored topic"));

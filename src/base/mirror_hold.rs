@@ -61,6 +61,7 @@ impl MirrorHold {
             )
         };
         let remedy = "Repair the mirror, or raise that broker setting";
+
         Some(match self.state {
             HoldState::Holding => return None,
             HoldState::EndsSoonByTime => format!(

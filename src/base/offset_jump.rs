@@ -51,6 +51,7 @@ mod tests {
             assert_eq!(target, Offset(steps * JUMP_STEP));
             assert!(includes_offset_jump(Offset(end + 1_000_000)..target));
         }
+
         assert!(!includes_offset_jump(
             Offset(JUMP_STEP - 5)..Offset(JUMP_STEP + 5)
         ));

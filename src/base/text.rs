@@ -145,6 +145,7 @@ impl TextDecoder {
     fn push_utf16(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
         let encoding = self.encoding;
         self.pending.extend_from_slice(chunk);
+
         let (mut pairs, _) = self.pending.as_chunks::<2>();
         // Keep a trailing high surrogate: the rest of its pair is in the next chunk.
         if let Some((last, before)) = pairs.split_last()
@@ -152,11 +153,13 @@ impl TextDecoder {
         {
             pairs = before;
         }
+
         for decoded in char::decode_utf16(pairs.iter().map(|pair| encoding.utf16_code_unit(*pair)))
         {
             let character = decoded.map_err(|_| TextError::InvalidUtf16)?;
             out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
+
         let consumed_bytes = 2 * pairs.len();
         self.pending.drain(..consumed_bytes);
         Ok(())
@@ -177,6 +180,7 @@ impl DecodedText {
             )
         };
         let (encoding, mark_bytes) = TextEncoding::from_bom(bytes)?.unwrap_or_else(guess_encoding);
+
         let mut decoder = TextDecoder::new(encoding);
         let mut decoded = Vec::new();
         decoder.push(&bytes[mark_bytes..], &mut decoded)?;
@@ -184,10 +188,12 @@ impl DecodedText {
         if decoded.contains(&0) {
             return Err(TextError::Binary);
         }
+
         // Drop the LF of each CRLF, so that every line ends in a single byte.
         let mut previous = 0;
         decoded.retain(|byte| (std::mem::replace(&mut previous, *byte), *byte) != (b'\r', b'\n'));
         let lines = decoded.split(|byte| matches!(byte, b'\n' | b'\r'));
+
         let mut latin1_lines = Vec::new();
         let lines = (1..).zip(lines).map(|(number, line)| {
             // Files that were concatenated may each have a byte order mark.
@@ -198,6 +204,7 @@ impl DecodedText {
             })
         });
         let text = lines.collect::<Vec<_>>().join("\n");
+
         Ok(Self { text, latin1_lines })
     }
 }
@@ -234,6 +241,7 @@ mod tests {
         let text = "# a comment\nrack = Köln €\n";
         let windows = text.replace('\n', "\r\n");
         let marked = format!("\u{feff}{windows}");
+
         for (bytes, latin1_lines) in [
             (text.as_bytes().to_vec(), vec![]),
             (text.replace('\n', "\r").into_bytes(), vec![]),
@@ -249,6 +257,7 @@ mod tests {
             let expected = Ok(DecodedText { text, latin1_lines });
             assert_eq!(DecodedText::decode(&bytes), expected, "{bytes:?}");
         }
+
         let mixed = DecodedText::decode(b"# B\xFCro\nK\xC3\xB6ln").unwrap();
         assert_eq!(mixed.text, "# Büro\nKöln");
     }

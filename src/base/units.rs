@@ -91,6 +91,7 @@ impl SettingUnit {
             Self::Minutes => (find_time_suffix(suffix)?.0, 60_000),
             Self::Hours => (find_time_suffix(suffix)?.0, 3_600_000),
         };
+
         let total = count.checked_mul(suffix_scale)?;
         (total % unit_scale == 0).then_some(total / unit_scale)
     }
@@ -119,6 +120,7 @@ impl SettingUnit {
                 ],
             });
         }
+
         let bytes = |suffix: &str| count.checked_mul(size_suffix_bytes(suffix)?);
         if let Some(prefix) = suffix.strip_suffix('b')
             && prefix.starts_with(|c: char| c.is_ascii_uppercase())
@@ -129,6 +131,7 @@ impl SettingUnit {
                 spellings: [format!("{count}{prefix}B"), (bytes / 8).to_string()],
             });
         }
+
         let prefix = suffix.to_ascii_uppercase();
         let decimal = format!("{prefix}B");
         let binary = format!("{prefix}iB");
@@ -197,16 +200,20 @@ mod tests {
             let message = unit.ambiguity(text).map(|both| both.to_string());
             assert_eq!(message.unwrap_or_default(), expected, "{text}");
         };
+
         let months = "can mean 6 minutes or 6 months: write 6min or 180d";
         check(SettingUnit::Milliseconds, "6M", months);
         check(SettingUnit::Hours, " 6 M", months);
+
         let bits = "can mean 8000000 bytes or 8000000 bits: write 8MB or 1000000";
         check(SettingUnit::Bytes, "8Mb", bits);
         let bits = "can mean 1024 bytes or 1024 bits: write 1KiB or 128";
         check(SettingUnit::Bytes, "1Kib", bits);
+
         let powers = "can mean 6000000 bytes or 6291456 bytes: write 6MB or 6MiB";
         check(SettingUnit::Bytes, "6M", powers);
         check(SettingUnit::Bytes, "6m", powers);
+
         for clear in ["6", "6m", "6MIN", "6MS", "6D", "M", "6G", ""] {
             check(SettingUnit::Milliseconds, clear, "");
         }
@@ -220,6 +227,7 @@ mod tests {
         let check = |unit: SettingUnit, text, words| {
             assert_eq!(unit.describe_value(text).as_deref(), words)
         };
+
         check(SettingUnit::Milliseconds, "6M", Some("6 minutes"));
         check(SettingUnit::Hours, "1w", Some("1 week"));
         check(SettingUnit::Bytes, "1KiB", Some("1024 bytes"));
@@ -231,14 +239,17 @@ mod tests {
     fn a_number_with_its_unit() {
         let check =
             |unit: SettingUnit, text, value| assert_eq!(unit.parse_value(text), value, "{text}");
+
         check(SettingUnit::Milliseconds, "7d", Some(604_800_000));
         check(SettingUnit::Milliseconds, " 90 m ", Some(5_400_000));
         check(SettingUnit::Hours, "7d", Some(168));
         check(SettingUnit::Hours, "90m", None);
         check(SettingUnit::Seconds, "1500ms", None);
+
         check(SettingUnit::Bytes, "10GiB", Some(10 << 30));
         check(SettingUnit::Bytes, "10 gb", Some(10_000_000_000));
         check(SettingUnit::Bytes, "9000000000GiB", None);
+
         // Bare numbers are left to the caller, which has their bounds.
         for other in ["7", "", "d", "-1d", "1.5h", "10G", "7 days"] {
             check(SettingUnit::Milliseconds, other, None);

@@ -158,11 +158,13 @@ impl AclChangeArgs {
             requested.extend(self.host.is_empty().then_some(acl));
         }
         requested.dedup();
+
         let client = self.common.connect().await?;
         let existing_acls = fetch_acls(&client).await?;
         let (unchanged, new_acls): (Vec<Acl>, Vec<Acl>) = requested
             .into_iter()
             .partition(|acl| existing_acls.contains(acl));
+
         // Collect the notes first: the change may take away this command's own permissions.
         let notes = self.usage_notes(&client, permission, &existing_acls).await;
         let results = if self.dry || new_acls.is_empty() {
@@ -170,6 +172,7 @@ impl AclChangeArgs {
         } else {
             client.create_acls(&new_acls).await?
         };
+
         let verb = if self.dry { "Would add" } else { "Added" };
         self.print_results(verb, new_acls.into_iter().zip(results), &unchanged)?;
         notes.iter().for_each(|note| print_stderr(note));
@@ -191,6 +194,7 @@ impl AclChangeArgs {
                 "There is no user '{name}' with a password. That is fine if it logs in with a certificate or a token."
             ));
         }
+
         let has_group =
             |acl: &Acl| applies_to(acl, &self.principal) && acl.resource == AclResource::Group;
         if permission == AclPermission::Allow
@@ -199,6 +203,7 @@ impl AclChangeArgs {
         {
             notes.push("A consumer in a group also needs --group GROUP.".to_owned());
         }
+
         notes
     }
 
@@ -217,6 +222,7 @@ impl AclChangeArgs {
                 Err(error) => failed.push((format!("'{}'", format_acl(&acl)), error)),
             }
         }
+
         if self.common.is_json() {
             let to_json_array = |acls: &[Acl]| acls.iter().map(acl_to_json).collect::<Value>();
             print_json(
@@ -230,6 +236,7 @@ impl AclChangeArgs {
                 print(&lines.collect::<String>())?;
             }
         }
+
         check_failures(changed.len(), &failed, "ACL")
     }
 }
@@ -263,6 +270,7 @@ impl RevokeAclsArgs {
         let change = &self.change;
         let permission = self.permission();
         let requested = self.requested_acls()?;
+
         let client = change.common.connect().await?;
         let is_selected = |acl: &Acl| {
             // The requested ACLs all have the host `*`; `--host` is compared separately.
@@ -281,6 +289,7 @@ impl RevokeAclsArgs {
             .into_iter()
             .filter(is_selected)
             .collect();
+
         let hint = Some(format!(
             "'corelog acl list {}' shows its ACLs. Revoke one by the name that it has there, with '\\,' for a \
              comma in it, or override it with 'corelog acl deny'.",
@@ -293,6 +302,7 @@ impl RevokeAclsArgs {
                 ..CommandError::refused(message)
             });
         }
+
         let exists = |acl: &&Acl| {
             selected.iter().any(|candidate| {
                 Acl {
@@ -305,6 +315,7 @@ impl RevokeAclsArgs {
         let missing: Vec<String> = missing
             .map(|acl| format!("there is no ACL '{}'", escape_line(&format_acl(acl))))
             .collect();
+
         let results = if change.dry {
             selected.iter().map(|_| Ok(())).collect()
         } else {
@@ -316,6 +327,7 @@ impl RevokeAclsArgs {
             "Revoked"
         };
         change.print_results(verb, selected.into_iter().zip(results), &[])?;
+
         if missing.is_empty() {
             Ok(())
         } else {
@@ -332,6 +344,7 @@ impl ListAclsArgs {
     /// Prints the ACLs that match the filters.
     async fn run(self) -> Result<(), CommandError> {
         let mut acls = fetch_acls(&self.common.connect().await?).await?;
+
         let names = [
             (AclResource::Topic, &self.topic),
             (AclResource::Group, &self.group),
@@ -352,9 +365,11 @@ impl ListAclsArgs {
                         .iter()
                         .any(|(resource, name)| acl.covers(*resource, name)))
         });
+
         if self.common.is_json() {
             return print_json(&acls.iter().map(acl_to_json).collect());
         }
+
         let rows = acls.iter().map(|acl| {
             let cells = [
                 &acl.principal,
@@ -400,6 +415,7 @@ fn format_acl(acl: &Acl) -> String {
         resource => format!("{} {}", resource.name(), format_resource_name(acl)),
     };
     let host_suffix = (acl.host != "*").then(|| format!(" from {}", acl.host));
+
     format!(
         "{permission} {} {operation} on {resource}{}",
         acl.principal,

@@ -41,8 +41,10 @@ impl AclEnforcementArgs {
                 "Each node enforces ACLs only if its own settings enable them\n",
             ),
         };
+
         let client = self.common.connect().await?;
         client.set_acl_enforcement(level).await?;
+
         if self.common.is_json() {
             print_json(&json!({ "enforcement": name }))
         } else {

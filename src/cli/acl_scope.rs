@@ -130,6 +130,7 @@ impl AclScopeArgs {
     ) -> Result<BTreeSet<Acl>, CommandError> {
         use AclOperation::{Alter, AlterConfigs, Create, Delete, Read, Write};
         use AclResource::{Cluster, Group, Topic, TransactionalId};
+
         let mut acls = BTreeSet::new();
         let mut add = |resource, names: &[NamePattern], operations: &[AclOperation]| {
             for NamePattern(pattern, name) in names {
@@ -151,6 +152,7 @@ impl AclScopeArgs {
                 self.operation.clone()
             }
         };
+
         add(Topic, &self.read, &[Read]);
         add(Topic, &self.write, &[Write]);
         add(Topic, &self.manage, &[Create, Delete, Alter, AlterConfigs]);
@@ -161,6 +163,7 @@ impl AclScopeArgs {
             &self.transactional_id.concat(),
             &operations_or(Write),
         );
+
         if self.cluster {
             add(
                 Cluster,
@@ -168,6 +171,7 @@ impl AclScopeArgs {
                 &self.operation,
             );
         }
+
         for (resource, name) in [
             (Topic, "*"),
             (Group, "*"),
@@ -177,6 +181,7 @@ impl AclScopeArgs {
             let operations = self.role_operations(resource);
             add(resource, &[literal_pattern(name)], operations);
         }
+
         match (acls.is_empty(), self.operation.is_empty()) {
             (false, _) => Ok(acls),
             (true, true) => Err(CommandError::usage(
@@ -216,6 +221,7 @@ mod tests {
         for invalid in ["", "*a", "a*b*", "**", "'a-*'", "a b", "^a.+"] {
             assert!(parse_topic_pattern(invalid).is_err(), "{invalid}");
         }
+
         for text in ["describe-configs", "DescribeConfigs", "DESCRIBE_CONFIGS"] {
             assert_eq!(parse_operation(text), Ok(AclOperation::DescribeConfigs));
         }

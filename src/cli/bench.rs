@@ -168,6 +168,7 @@ async fn run_interruptible(
     let stop = StopSignal::default();
     let worker_stop = stop.clone();
     let mut worker = tokio::task::spawn_blocking(move || work(&worker_stop));
+
     let result = tokio::select! {
         result = &mut worker => result,
         _ = tokio::signal::ctrl_c() => {
@@ -190,6 +191,7 @@ impl BenchRunArgs {
         });
         let (settings, route) = self.load.into_settings(self.rate, self.out, during)?;
         let out_dir = settings.out.clone();
+
         if !self.against.is_empty() {
             let other_brokers = parse_driver_addresses(&self.against, settings.target.driver)?;
             let rounds = usize::from(self.rounds);
@@ -205,9 +207,11 @@ impl BenchRunArgs {
             });
             return print_comparison(&comparison?, OutputFormat::Text, Some(&out_dir));
         }
+
         let outcome = measure_with_fallback(&route, settings, |settings| {
             corelog_bench::run(settings, &redacted_command_line(), stop, &mut print_stderr)
         })?;
+
         print(&format_outcome(&outcome))?;
         print_report_path(&out_dir)?;
         print(&format!("{}\n", out_dir.join("result.json").display()))?;
@@ -223,6 +227,7 @@ impl BenchSweepArgs {
         } else {
             SweepRates::Listed(self.rates)
         };
+
         // `ProduceRate::Max` is a placeholder: the sweep sets the rate of each run.
         let (settings, route) = self.load.into_settings(ProduceRate::Max, self.out, None)?;
         let out_dir = settings.out.clone();
@@ -235,6 +240,7 @@ impl BenchSweepArgs {
                 &mut print_stderr,
             )
         })?;
+
         let cell = |value: Option<f64>| value.map_or("-".to_owned(), |v| format!("{v:.0}"));
         let rows: Vec<Vec<String>> = sweep
             .points
@@ -263,6 +269,7 @@ impl BenchSweepArgs {
         ];
         print(&format_latency_table(&header, &rows))?;
         print_report_path(&out_dir)?;
+
         match sweep.highest_valid_rate_per_s {
             Some(rate) => print(&format!(
                 "\n{rate:.0} records/s is the highest valid rate\n"
@@ -288,6 +295,7 @@ impl BenchFloorArgs {
         if self.format == OutputFormat::Json {
             return print_json(&serde_json::json!(floor));
         }
+
         let cell = |value: Option<f64>| value.map_or("-".to_owned(), |v| format!("{v:.1}"));
         let rows: Vec<Vec<String>> = floor
             .lines
@@ -325,6 +333,7 @@ fn measure_with_fallback<T>(
         settings.target.security = fallback;
         result = measure(&settings);
     }
+
     result.map_err(|error| match error.mismatch {
         Some(_) => route.with_connect_hint(to_command_error(&error), error.mismatch),
         None => to_command_error(&error),
@@ -358,12 +367,14 @@ fn print_comparison(
             .collect();
         let header = ["FIGURE", "A", "B", "VERDICT", "B/A"];
         print(&format_table(&header, &rows))?;
+
         for warning in &comparison.warnings {
             print(&format!("({warning})\n"))?;
         }
         out_dir.map_or(Ok(()), print_report_path)?;
         print(&format!("\n{}\n", comparison.verdict))?;
     }
+
     if comparison.valid {
         Ok(())
     } else {
@@ -442,6 +453,7 @@ fn format_outcome(outcome: &RunOutcome) -> String {
         .filter_map(|(name, summary)| Some(latency_row(name, summary.as_ref()?)))
         .collect();
     let mut text = format_latency_table(&header, &rows);
+
     text += &format!(
         "\n{:.0} records/s, {:.1} MB/s\n",
         outcome.rate_per_s,
@@ -454,6 +466,7 @@ fn format_outcome(outcome: &RunOutcome) -> String {
             outcome.counted.read_bytes_per_s / BYTES_PER_MB
         );
     }
+
     if let Some(pause) = outcome.longest_pause_ms {
         text += &format!("{pause:.1} ms is the longest pause: one request waited this long\n");
     }
@@ -463,6 +476,7 @@ fn format_outcome(outcome: &RunOutcome) -> String {
             pauses.p50, pauses.p99, pauses.max, pauses.count
         );
     }
+
     for note in &outcome.notes {
         text += &format!("({note})\n");
     }

@@ -161,6 +161,7 @@ impl BenchLoadArgs {
             DriverArg::Native => Driver::Native,
             DriverArg::Client => Driver::Client,
         };
+
         let route = resolve_driver_route(self.bootstrap, driver, &self.credentials)?;
         let settings = RunSettings {
             target: BenchTarget {
@@ -241,6 +242,7 @@ fn resolve_driver_route(
             .map(str::to_owned)
             .collect();
     }
+
     credentials.resolve_route(&BootstrapBrokers {
         given: &given,
         default_port: port,

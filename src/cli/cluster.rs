@@ -80,6 +80,7 @@ impl ClusterInfoArgs {
         let controller = find_active_controller(&client, &info).await;
         let health_of = |id| find_node_health(&health, id);
         let id = info.cluster_id.clone().unwrap_or_default();
+
         if self.common.is_json() {
             let brokers: Vec<_> = info
                 .nodes
@@ -106,6 +107,7 @@ impl ClusterInfoArgs {
                 "brokers": brokers,
             }));
         }
+
         let rows = info
             .nodes
             .iter()
@@ -173,6 +175,7 @@ fn broker_row(
     let node_health = find_node_health(health, broker.node);
     let format_count =
         |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
+
     vec![
         format!("{}{star}", broker.node.0),
         broker.host.clone(),

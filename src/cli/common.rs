@@ -272,6 +272,7 @@ fn run_pinned(command: Pin<&mut dyn Future<Output = Result<(), CommandError>>>) 
             "cannot start threads: {error}"
         ))),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
@@ -301,6 +302,7 @@ pub(crate) fn check_failures(
     let Some((_, first_error)) = failed.first() else {
         return Ok(());
     };
+
     let line = |(name, error): &(String, Error)| {
         if error.mentions(name) {
             escape_line(&error.to_string())
@@ -309,6 +311,7 @@ pub(crate) fn check_failures(
         }
     };
     let lines: Vec<String> = failed.iter().map(line).collect();
+
     let failure = CommandError::from_client_error(first_error);
     Err(CommandError {
         code: if success_count > 0 {

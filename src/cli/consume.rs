@@ -118,11 +118,14 @@ impl ConsumeArgs {
         if self.group.is_some() {
             return self.consume_in_group(client).await;
         }
+
         let (partitions, offline) = self.select_partitions(&client).await?;
         for partition in &offline {
             print_stderr(&format!("corelog: {partition} is offline: it is not read"));
         }
+
         self.consume_partitions(&client, &partitions).await?;
+
         let code = match (offline.is_empty(), partitions.is_empty()) {
             (true, _) => return Ok(()),
             (false, true) => EXIT_REFUSED,
@@ -152,6 +155,7 @@ impl ConsumeArgs {
             (None, true) => Some(OffsetArg::End),
             (None, false) => None,
         };
+
         let mut ends: Option<BTreeMap<TopicPartition, Offset>> = None;
         if let Some(to) = to {
             let resolved = to.resolve(client, partitions, self.isolation()).await?;
@@ -162,11 +166,13 @@ impl ConsumeArgs {
                     .collect(),
             );
         }
+
         let mut assignments = Vec::new();
         for from in starts {
             let outside = from.out_of_range_message();
             let partition = from.partition;
             let offset = from.offset;
+
             // Skip a partition whose range is empty.
             if let Some(ends) = &mut ends
                 && ends.get(&partition).is_none_or(|end| offset >= *end)
@@ -177,12 +183,15 @@ impl ConsumeArgs {
                 ends.remove(&partition);
                 continue;
             }
+
             let start = ConsumerStart::Offset(offset);
             assignments.push(Assignment { partition, start });
         }
+
         if assignments.is_empty() || self.num == Some(0) {
             return Ok(());
         }
+
         let consumer = Consumer::assign(client, self.consumer_options(), assignments).await?;
         self.print_records(consumer, ends).await
     }
@@ -213,6 +222,7 @@ impl ConsumeArgs {
                 ));
             }
         };
+
         let group = self.group.clone().unwrap_or_default();
         let topics = self.topics.names();
         let options = ConsumerOptions {
@@ -221,10 +231,13 @@ impl ConsumeArgs {
             ..self.consumer_options()
         };
         let mut member = GroupConsumer::new(client, group, topics, options, default_start);
+
         // Signals are not caught yet: there is nothing to clean up before the member joins.
         member.load_topic_ids().await?;
+
         let mut stop = StopSignals::listen()?;
         let read_result = self.print_group_records(&mut member, &mut stop).await;
+
         // Commit and leave on every path. Otherwise the next member waits for this one's session to
         // time out.
         let leave_result = tokio::select! {
@@ -249,6 +262,7 @@ impl ConsumeArgs {
                 records = member.poll() => records?,
                 _ = stop.recv() => break,
             };
+
             let limit = usize::try_from(remaining).unwrap_or(usize::MAX);
             let mut rest = &records[..records.len().min(limit)];
             // A partition that is reassigned while the output is slow is read again, perhaps by
@@ -262,6 +276,7 @@ impl ConsumeArgs {
                 if outcome == ChunkOutcome::Abandoned {
                     return Ok(());
                 }
+
                 // Mark records only after they are written: the reader of the output may have
                 // exited.
                 chunk
@@ -270,10 +285,12 @@ impl ConsumeArgs {
                 if outcome == ChunkOutcome::WrittenAfterStop {
                     return Ok(());
                 }
+
                 remaining -= chunk.len() as u64;
                 rest = later;
             }
         }
+
         Ok(())
     }
 
@@ -289,6 +306,7 @@ impl ConsumeArgs {
                 break;
             }
         }
+
         output.submit(chunk);
         count
     }
@@ -312,16 +330,19 @@ impl ConsumeArgs {
                 if ends.is_some() && end.is_none_or(|end| record.offset >= *end) {
                     continue;
                 }
+
                 self.format_record(record, &mut buffer);
                 remaining -= 1;
                 if remaining == 0 {
                     break;
                 }
             }
+
             let mut stdout = io::stdout().lock();
             stdout.write_all(&buffer)?;
             stdout.flush()?;
             buffer.clear();
+
             if let Some(ends) = &mut ends {
                 // Control records and gaps move the position without a record.
                 let reached = |p: &TopicPartition, end: &Offset| {
@@ -339,6 +360,7 @@ impl ConsumeArgs {
                     consumer.unassign(&partition);
                 }
             }
+
             if remaining == 0 || ends.as_ref().is_some_and(BTreeMap::is_empty) {
                 return Ok(());
             }
@@ -376,11 +398,13 @@ async fn wait_for_chunk(
     if let Ok(written) = timeout(SLOW_OUTPUT_THRESHOLD, output.wait_written()).await {
         return Ok(written.map(|()| ChunkOutcome::Written)?);
     }
+
     tokio::select! {
         written = output.wait_written() => return Ok(written.map(|()| ChunkOutcome::Written)?),
         failed = member.keep_alive() => match failed? {},
         _ = stop.recv() => {}
     }
+
     match timeout(LAST_CHUNK_TIMEOUT, output.wait_written()).await {
         Ok(written) => Ok(written.map(|()| ChunkOutcome::WrittenAfterStop)?),
         Err(_) => Ok(ChunkOutcome::Abandoned),

@@ -102,6 +102,7 @@ impl CredentialArgs {
             let (properties, owner, origin) = read_settings_file(path)?;
             return self.route_from_explicit(properties, &owner, brokers, origin);
         }
+
         match DiscoveredSettings::discover()? {
             Some(discovered) => self.route_from_discovered(discovered, brokers),
             None => self.route_from_explicit(
@@ -127,6 +128,7 @@ impl CredentialArgs {
     ) -> Result<ClusterRoute, CommandError> {
         let mut properties = self.apply_overrides(properties, owner)?;
         let listed = brokers.with_defaults(&properties);
+
         if let Some(requested) = protocol_from_scheme(&listed) {
             let configured = properties.protocol().map(str::parse::<Protocol>);
             if let Some(Ok(configured)) =
@@ -139,6 +141,7 @@ impl CredentialArgs {
             }
             properties.set("security.protocol", requested.to_string());
         }
+
         let security = load_security(&properties, owner, &origin)?;
         Ok(ClusterRoute {
             addresses: parse_addresses(&listed, brokers.default_port)?,
@@ -164,6 +167,7 @@ impl CredentialArgs {
         } else {
             format!("The settings are from {path}. {SETTINGS_HINT}")
         };
+
         let mut preferred = discovered.candidates.remove(0);
         // With an explicit login, neither authenticate with the node's key nor fall back to an
         // anonymous connection.
@@ -174,6 +178,7 @@ impl CredentialArgs {
         if has_explicit_login && discovered.is_from_node {
             preferred.set("ssl.keystore.location", "");
         }
+
         let has_brokers = preferred.bootstrap().is_some();
         let configured = BootstrapBrokers {
             given: &[],
@@ -184,11 +189,13 @@ impl CredentialArgs {
         let configured = parse_addresses(&configured, KAFKA_PORT)?;
         let listed = brokers.with_defaults(&preferred);
         let requested = parse_addresses(&listed, brokers.default_port)?;
+
         let targets_configured =
             has_brokers && requested.iter().all(|address| configured.contains(address));
         if targets_configured && !discovered.is_from_node {
             return self.route_from_explicit(preferred, &discovered.owner, brokers, origin);
         }
+
         // An override that trusts another authority, or turns TLS off, could leak the discovered
         // password.
         let keeps_trust = self.command_property.iter().all(|(key, _)| {
@@ -199,6 +206,7 @@ impl CredentialArgs {
         } else {
             Security::plaintext()
         };
+
         if !security.tls().is_some_and(|tls| tls.is_pinned()) {
             let mut bare = Properties::new();
             bare.set("bootstrap.servers", listed.join(","));
@@ -206,6 +214,7 @@ impl CredentialArgs {
                 format!("The settings in {path} were not used for this command. {SETTINGS_HINT}");
             return self.route_from_explicit(bare, &FileOwner::default(), brokers, origin);
         }
+
         let mut candidates = vec![security];
         if !has_explicit_login {
             let fallbacks = discovered
@@ -218,6 +227,7 @@ impl CredentialArgs {
                 || targets_configured && discovered.listener_has_tls;
             candidates.extend((!needs_tls).then(Security::plaintext));
         }
+
         Ok(ClusterRoute {
             addresses: requested,
             client_id: preferred.client_id().map(str::to_owned),
@@ -246,6 +256,7 @@ impl CredentialArgs {
                 properties.set(key, value);
             }
         }
+
         Ok(properties)
     }
 }
@@ -273,6 +284,7 @@ fn load_security(
     let security = owner.run_as(|| {
         Security::from_properties(properties).map_err(|error| with_origin(error.into()))
     })?;
+
     if owner.is_foreign() && security.login().is_some_and(|login| login.reads_file()) {
         Err(with_origin(CommandError::usage(
             "root does not read a token file that another user's settings name: run this as that user",
@@ -309,6 +321,7 @@ impl DiscoveredSettings {
         let config_dir =
             env_path("XDG_CONFIG_HOME").or_else(|| Some(env_path("HOME")?.join(".config")));
         let user_file = config_dir.map(|config_dir| config_dir.join("corelog/client.properties"));
+
         let Some(path) = user_file.filter(|path| path.exists()) else {
             let Some(directory) = SecurityDir::from_env_or_default() else {
                 return Ok(None);
@@ -316,6 +329,7 @@ impl DiscoveredSettings {
             let owner = FileOwner::for_directory(&directory)
                 .or(FileOwner::for_file(&directory.client_properties_path()));
             let settings = owner.run_as(|| Self::from_security_directory(&directory))?;
+
             let has_login = settings
                 .as_ref()
                 .is_some_and(|settings| settings.candidates.len() > 1);
@@ -324,6 +338,7 @@ impl DiscoveredSettings {
             }
             return Ok(settings.map(|settings| Self { owner, ..settings }));
         };
+
         let owner = FileOwner::for_file(&path);
         Ok(Some(Self {
             candidates: vec![owner.run_as(|| Ok(Properties::read(&path)?))?],
@@ -344,10 +359,12 @@ impl DiscoveredSettings {
         if !is_readable(&directory.authority_certificate_path()) {
             return Ok(None);
         }
+
         let mut candidates = Vec::new();
         if is_readable(&directory.client_properties_path()) {
             candidates.push(Properties::read(directory.client_properties_path())?);
         }
+
         let mut with_node_key = Properties::new();
         if is_readable(&directory.node_key_store_path()) {
             with_node_key.set(
@@ -356,6 +373,7 @@ impl DiscoveredSettings {
             );
         }
         candidates.push(with_node_key);
+
         for candidate in &mut candidates {
             candidate.set(
                 "ssl.truststore.location",
@@ -365,6 +383,7 @@ impl DiscoveredSettings {
                 candidate.set("bootstrap.servers", address);
             }
         }
+
         Ok(Some(Self {
             path: directory.path().to_owned(),
             owner: FileOwner::default(),
@@ -386,6 +405,7 @@ impl ClusterRoute {
                 "{path} names no broker: add bootstrap.servers=HOST:PORT"
             )));
         }
+
         let brokers = BootstrapBrokers {
             given: &[],
             default_port: KAFKA_PORT,
@@ -421,6 +441,7 @@ impl ClusterRoute {
             Ok(opened) => return Ok(opened),
             Err(error) => error,
         };
+
         if let Some(fallback) = self.fallback_security(error.mismatch()) {
             match open(fallback).await {
                 Ok(opened) => return Ok(opened),
@@ -433,6 +454,7 @@ impl ClusterRoute {
                 Err(_) => {}
             }
         }
+
         Err(self.with_connect_hint(CommandError::from_client_error(&error), error.mismatch()))
     }
 
@@ -451,6 +473,7 @@ impl ClusterRoute {
             | Mismatch::ClientCertificate => true,
             _ => return None,
         };
+
         let mut fallbacks = self.security_candidates.iter().skip(1);
         fallbacks
             .find(|security| security.tls().is_some() == needs_tls)
@@ -479,6 +502,7 @@ impl ClusterRoute {
                 self.addresses.join(", ")
             ),
         };
+
         CommandError {
             hint: Some(hint),
             ..failure

@@ -29,9 +29,11 @@ pub(crate) fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, St
              2026-01-31T12:00:00+01:00, seconds or milliseconds since 1970, or a time ago such as -90m"
         )
     };
+
     if text.eq_ignore_ascii_case("now") {
         return Ok(now);
     }
+
     if let Some(ago) = text.strip_prefix('-') {
         if is_digits(ago) {
             return Err(format!(
@@ -41,12 +43,14 @@ pub(crate) fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, St
         let millis = parse_with_unit(SettingUnit::Milliseconds, ago)?.ok_or_else(invalid)?;
         return Ok(TimestampMs(now.0.saturating_sub(millis)));
     }
+
     if is_digits(text) {
         return parse_unix_time_ms(text).map(TimestampMs);
     }
     if let Some(message) = year_last_error(text) {
         return Err(message);
     }
+
     let (date, clock) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
     let (year, month, day) = parse_date_parts(date).ok_or_else(invalid)?;
     let clock_ms = parse_time_of_day_ms(clock).ok_or_else(invalid)?;
@@ -67,6 +71,7 @@ pub(crate) fn format_time(time: TimestampMs) -> String {
         0 => String::new(),
         ms => format!(".{ms:03}"),
     };
+
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
 }
 
@@ -83,6 +88,7 @@ fn parse_unix_time_ms(digits: &str) -> Result<i64, String> {
         0..=SECONDS_DIGITS_MAX => (number * 1000, "seconds"),
         _ => (number, "milliseconds"),
     };
+
     if let Some(date) = parse_compact_date(digits) {
         let date = format_time(date);
         let number = format_time(TimestampMs(millis));
@@ -90,6 +96,7 @@ fn parse_unix_time_ms(digits: &str) -> Result<i64, String> {
             "{digits} can mean a date or {unit} since 1970: write @{date} or @{number}"
         ));
     }
+
     if millis < TIME_MS_MAX {
         Ok(millis)
     } else {
@@ -106,10 +113,12 @@ fn parse_compact_date(digits: &str) -> Option<TimestampMs> {
     if ![4, 6, 8, 12, 14].contains(&digits.len()) {
         return None;
     }
+
     let part = |position: usize, default: i64, range| match digits.get(position..position + 2) {
         Some(pair) => parse_bounded(pair, 2, range),
         None => Some(default),
     };
+
     let year = parse_bounded(&digits[..4], 4, 1970..=2099)?;
     let days = days_from_date(year, part(4, 1, 1..=12)?, part(6, 1, 1..=31)?)?;
     let minutes = part(8, 0, 0..=23)? * 60 + part(10, 0, 0..=59)?;
@@ -124,14 +133,17 @@ fn year_last_error(text: &str) -> Option<String> {
     let [first, second, year] = date.split(['/', '.', '-']).collect::<Vec<_>>()[..] else {
         return None;
     };
+
     let first = parse_bounded(first, 2, 1..=31)?;
     let second = parse_bounded(second, 2, 1..=31)?;
     let year = parse_bounded(year, 4, 1970..=9999)?;
+
     let candidates = [(second, first), (first, second)].into_iter();
     let candidates = candidates.filter(|(month, day)| days_from_date(year, *month, *day).is_some());
     let candidates = candidates.map(|(month, day)| format!("{year}-{month:02}-{day:02}"));
     let mut candidates: Vec<String> = candidates.collect();
     candidates.dedup();
+
     match &candidates[..] {
         [only] => Some(format!(
             "a date must begin with its year: write {only} for {date}"
@@ -166,10 +178,12 @@ fn parse_time_of_day_ms(text: &str) -> Option<i64> {
         [hour, minute, second] => (hour, minute, second),
         _ => return None,
     };
+
     let (second, fraction) = second.split_once(['.', ',']).unwrap_or((second, "0"));
     if !is_digits(fraction) {
         return None;
     }
+
     // Pad or cut the fraction to three digits.
     let millis: i64 = format!("{fraction:0<3.3}").parse().ok()?;
     let minutes = parse_bounded(hour, 2, 0..=23)? * 60 + parse_bounded(minute, 2, 0..=59)?
@@ -186,6 +200,7 @@ fn parse_zone_minutes(zone: &str) -> Option<i64> {
         Some(("-", rest)) => (-1, rest),
         _ => return None,
     };
+
     let (hours, minutes) = match rest.split_at_checked(2)? {
         (hours, "") => (hours, "00"),
         (hours, minutes) => (hours, minutes.strip_prefix(':').unwrap_or(minutes)),

@@ -77,6 +77,7 @@ impl DeliveryTally {
         if self.quiet {
             return;
         }
+
         if let Err(error) = writeln!(io::stdout().lock(), "{}", format_line()) {
             self.quiet = true;
             self.output_error = Some(error);
@@ -91,6 +92,7 @@ impl DeliveryTally {
             self.first_failure = Some(CommandError::from_client_error(error));
         }
         self.has_fatal_error |= is_fatal;
+
         if self.failed_count <= PRINTED_FAILURES_MAX {
             print_stderr(&format!("corelog: line {line} of the input: {error}"));
         }
@@ -116,6 +118,7 @@ impl DeliveryTally {
             if let Some(input_error) = &self.input_error {
                 message += &format!("\ncorelog: {}", input_error.message);
             }
+
             return Err(CommandError {
                 code: match self.delivered_count {
                     0 => first.code,
@@ -125,6 +128,7 @@ impl DeliveryTally {
                 hint: first.hint,
             });
         }
+
         match (self.input_error, self.output_error) {
             (Some(input_error), _) => Err(input_error),
             (None, Some(error)) => Err(CommandError::from_output_error(&error)),

@@ -73,6 +73,7 @@ impl UndrainArgs {
         client
             .set_node_state(NodeId(self.node.id), DesiredNodeState::Active)
             .await?;
+
         let id = self.node.id;
         self.node.print_status(
             &format!("node {id} accepts partitions again"),
@@ -127,6 +128,7 @@ impl DrainWatcher<'_> {
                     None => self.report_poll_error("no broker responds"),
                 },
             }
+
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -137,6 +139,7 @@ impl DrainWatcher<'_> {
         let id = NodeId(self.node.id);
         let snapshot = DrainSnapshot::fetch(&self.client, id).await?;
         let stage = snapshot.stage(id, self.idle_polls, self.partitions_min);
+
         if let DrainStage::Moving(remaining) | DrainStage::Blocked(remaining, _) = stage {
             self.partitions_min = self.partitions_min.min(remaining);
         }
@@ -145,6 +148,7 @@ impl DrainWatcher<'_> {
         } else {
             self.idle_polls + 1
         };
+
         let estimate = match stage {
             DrainStage::Moving(_) => self
                 .progress
@@ -206,6 +210,7 @@ impl DrainWatcher<'_> {
                 json!({ "partitions": remaining, "waits": reason }),
             ),
         };
+
         if text != self.last_status {
             self.node.print_status(&text, details)?;
             self.last_status = text;
@@ -235,6 +240,7 @@ impl TargetNodeArgs {
         let node = NodeId(self.id);
         let client = self.common.connect().await?;
         client.set_node_state(node, desired_state).await?;
+
         if should_watch {
             let watcher = DrainWatcher {
                 node: &self,
@@ -249,12 +255,14 @@ impl TargetNodeArgs {
             };
             return watcher.run().await;
         }
+
         let health = client.health().await?;
         let mut nodes = health.nodes.iter();
         let replica_count = nodes
             .find(|status| status.node == node)
             .map(|n| n.replica_count);
         let replica_count = replica_count.unwrap_or(0);
+
         let hint = match replica_count {
             0 => "",
             _ => ": 'corelog cluster moves' shows the progress",

@@ -48,6 +48,7 @@ impl DrainSnapshot {
         } else {
             client.metadata(TopicFilter::All).await?
         };
+
         Ok(Self {
             moves,
             metadata,
@@ -72,11 +73,13 @@ impl DrainSnapshot {
         let Some(status) = nodes.find(|status| status.node == node) else {
             return DrainStage::Removed;
         };
+
         let outgoing = self
             .moves
             .iter()
             .filter(|reassignment| reassignment.removing.contains(&node));
         let outgoing: Vec<&PartitionMove> = outgoing.collect();
+
         // Moves to the node may have started before the controller learned of the drain.
         let is_incoming = |reassignment: &PartitionMove| {
             let is_automatic = matches!(reassignment.reason.as_deref(), Some("balance" | "drain"));
@@ -89,9 +92,11 @@ impl DrainSnapshot {
         if is_stalled && outgoing.is_empty() && (is_active || self.moves.iter().any(is_incoming)) {
             return DrainStage::Undrained;
         }
+
         if status.replica_count == 0 {
             return DrainStage::Empty(self.describe_unreachable_peers(node));
         }
+
         let blockers = outgoing.iter().map(|reassignment| {
             let reason = move_blocker(reassignment, &self.health)?;
             let topic = &reassignment.partition.topic;
@@ -100,6 +105,7 @@ impl DrainSnapshot {
         });
         // This is `None` if at least one move can proceed.
         let blockers: Option<Vec<String>> = blockers.collect();
+
         if outgoing.is_empty() {
             match self.blocked_reason(node) {
                 Some(reason) => DrainStage::Blocked(status.replica_count, reason),
@@ -136,6 +142,7 @@ impl DrainSnapshot {
     fn blocked_reason(&self, node: NodeId) -> Option<String> {
         let reachable_nodes = self.health.nodes.iter().filter(|other| other.is_reachable);
         let reachable_nodes: BTreeSet<NodeId> = reachable_nodes.map(|other| other.node).collect();
+
         let mut offline = Vec::new();
         let mut without_target = Vec::new();
         for (topic, metadata) in &self.metadata.topics {
@@ -146,6 +153,7 @@ impl DrainSnapshot {
                 let reachable = replicas
                     .filter(|replica| reachable_nodes.contains(replica))
                     .count();
+
                 if partition.leader.is_none() || 2 * reachable <= partition.replicas.len() {
                     offline.push(name);
                 } else if reachable_nodes
@@ -158,6 +166,7 @@ impl DrainSnapshot {
                 }
             }
         }
+
         let mut reasons = Vec::new();
         if !offline.is_empty() {
             reasons.push(format!(
@@ -171,6 +180,7 @@ impl DrainSnapshot {
                 abbreviate_list(&without_target, 0)
             ));
         }
+
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 }

@@ -21,6 +21,7 @@ fn three_nodes(unreachable: &[i32], partition_count: u32) -> DrainSnapshot {
         },
         cores: Some(1),
     };
+
     DrainSnapshot {
         health: ClusterHealth {
             nodes: (1..=3).map(node).collect(),
@@ -57,6 +58,7 @@ fn add_topic(snapshot: &mut DrainSnapshot, partitions: &[&[i32]]) {
             replicas,
         }
     };
+
     let partitions: BTreeMap<_, _> = (0..)
         .map(PartitionIndex)
         .zip(partitions.iter().map(partition))
@@ -82,6 +84,7 @@ fn a_node_leaves_step_by_step() {
     let mut draining = three_nodes(&[], 2);
     draining.moves.push(partition_move(3, 2, "drain"));
     assert_eq!(draining.stage(NODE, 0, u32::MAX), DrainStage::Moving(2));
+
     assert_eq!(
         three_nodes(&[], 0).stage(NODE, 9, u32::MAX),
         DrainStage::Empty(None)
@@ -122,10 +125,12 @@ fn a_blocked_drain_reports_its_reason() {
 fn somebody_may_undrain_the_node_meanwhile() {
     let mut idle = three_nodes(&[], 1);
     add_topic(&mut idle, &[&[2]]);
+
     // The controller is about to start a move.
     assert_eq!(idle.stage(NODE, 0, u32::MAX), DrainStage::Moving(1));
     check_blocked(&idle, IDLE_POLLS_MIN, "somebody has undrained");
     assert_eq!(idle.stage(NODE, 1, 0), DrainStage::Undrained);
+
     idle.moves.push(partition_move(2, 1, "balance"));
     assert_eq!(idle.stage(NODE, 0, u32::MAX), DrainStage::Moving(1));
     assert_eq!(

@@ -16,6 +16,7 @@ pub(super) fn format_finding(finding: &Finding) -> String {
     } else {
         format!("{}: {}", location.join(", "), finding.message)
     };
+
     if let Some(command) = &finding.command {
         line.push_str(&format!("; run '{command}'"));
     }
@@ -47,6 +48,7 @@ fn format_partitions(finding: &Finding) -> Option<String> {
     let first = names.next()?;
     let others: Vec<String> = names.take(OTHER_PARTITIONS_MAX).collect();
     let more = (finding.partition_count as usize).saturating_sub(1 + others.len());
+
     Some(match (others.join(", "), more) {
         (others, _) if others.is_empty() => first,
         (others, 0) => format!("{first} (also {others})"),
@@ -70,6 +72,7 @@ mod tests {
             command: None,
         };
         assert_eq!(format_finding(&finding), "why");
+
         finding.node = Some(NodeId(2));
         finding.partitions = (0..4).map(|index| ("t".into(), index)).collect();
         finding.partition_count = 9;

@@ -143,6 +143,7 @@ impl ListGroupsArgs {
         let ((groups, failed), completeness) = GROUP_LISTING.fetch(&client, list).await?;
         let lags = fetch_group_lags(&client, &groups).await;
         self.print(groups, &lags)?;
+
         let responded_count = client
             .cached_metadata()
             .brokers
@@ -179,6 +180,7 @@ impl ListGroupsArgs {
             });
             return print_json(&groups.collect());
         }
+
         let rows = groups.into_iter().map(|group| {
             let coordinator = group.coordinator.to_string();
             let lag = display_or_dash(lags.get(&group.id));
@@ -197,6 +199,7 @@ impl SeekGroupArgs {
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         let committed = client.committed_offsets(&self.group).await?;
+
         let partitions = self.select_partitions(&client, &committed).await?;
         let resolved = self
             .to
@@ -204,12 +207,14 @@ impl SeekGroupArgs {
             .await?;
         let targets: Vec<(TopicPartition, Offset)> =
             resolved.into_iter().map(clamp_to_log).collect();
+
         let results = if self.dry {
             targets.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
         } else {
             let request = client.commit_offsets(&self.group, None, targets.clone());
             request.await.map_err(|error| self.commit_error(&error))?
         };
+
         let new_offsets: BTreeMap<TopicPartition, Offset> = targets.into_iter().collect();
         let mut rows = Vec::new();
         let mut values = Vec::new();
@@ -219,6 +224,7 @@ impl SeekGroupArgs {
                 failed.push((partition.to_string(), error));
                 continue;
             }
+
             let before = committed.get(&partition);
             let after = new_offsets.get(&partition);
             rows.push(vec![
@@ -234,11 +240,13 @@ impl SeekGroupArgs {
                 "after": after.map(|o| o.0),
             }));
         }
+
         if let [(_, error), ..] = failed.as_slice()
             && rows.is_empty()
         {
             return Err(self.commit_error(error));
         }
+
         if self.common.is_json() {
             print_json(&json!(values))?
         } else {
@@ -262,11 +270,13 @@ impl SeekGroupArgs {
                 .partitions
                 .select_in_topics(&fetch_topics(client, &self.topics).await?);
         }
+
         let missing = match self.partitions.select(committed.keys().cloned().collect()) {
             Ok(selected) if !selected.is_empty() => return Ok(selected),
             Ok(_) => "no offsets".to_owned(),
             Err(index) => format!("no offset for partition {index}"),
         };
+
         let group = escape_line(&self.group);
         Err(CommandError::usage(format!(
             "group {group} has {missing}: name topics with --topics"
@@ -298,11 +308,13 @@ impl DeleteOffsetsArgs {
         let topics = fetch_topics(&client, &self.topics).await?;
         let partitions = self.partitions.select_in_topics(&topics)?;
         let committed = client.committed_offsets(&self.group).await?;
+
         let results = if self.dry {
             partitions.into_iter().map(|p| (p, Ok(()))).collect()
         } else {
             client.delete_offsets(&self.group, partitions).await?
         };
+
         let mut succeeded = Vec::new();
         let mut failed = Vec::new();
         let mut deleted_count = 0;
@@ -313,6 +325,7 @@ impl DeleteOffsetsArgs {
                 Err(error) => failed.push((partition.to_string(), error)),
             }
         }
+
         let verb = if self.dry { "Would delete" } else { "Deleted" };
         if self.common.is_json() {
             print_json(&json!(succeeded))?
@@ -330,6 +343,7 @@ impl DeleteGroupsArgs {
     /// Deletes each group, or with `--dry` checks that it could be deleted.
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
+
         let mut succeeded = Vec::new();
         let mut failed = Vec::new();
         for group in &self.groups {
@@ -343,6 +357,7 @@ impl DeleteGroupsArgs {
                 Err(error) => failed.push((group.clone(), error)),
             }
         }
+
         let verb = if self.dry { "Would delete" } else { "Deleted" };
         if self.common.is_json() {
             print_json(&json!(succeeded))?

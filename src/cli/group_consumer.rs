@@ -85,6 +85,7 @@ impl GroupConsumer {
             self.consumer = None;
         }
         self.sync_positions();
+
         if (has_new_assignment || Instant::now() >= self.next_heartbeat)
             && let Some(assigned) = self.heartbeat().await?
             && self.needs_new_consumer(&assigned)
@@ -93,6 +94,7 @@ impl GroupConsumer {
             // Acknowledge at once: other members wait for the revoked partitions.
             self.next_heartbeat = Instant::now();
         }
+
         let Some(consumer) = &mut self.consumer else {
             tokio::time::sleep_until(self.next_heartbeat).await;
             return Ok(Vec::new());
@@ -100,6 +102,7 @@ impl GroupConsumer {
         let Ok(records) = timeout_at(self.next_heartbeat, consumer.poll()).await else {
             return Ok(Vec::new());
         };
+
         let metadata = self.client.cached_metadata();
         if self
             .progress
@@ -108,6 +111,7 @@ impl GroupConsumer {
         {
             return Ok(records?);
         }
+
         // These records may be from a recreated topic, read at the position in the old one. The
         // next heartbeat returns what to read.
         self.consumer = None;
@@ -155,6 +159,7 @@ impl GroupConsumer {
     /// member drops its partitions, and joins again with the next heartbeat.
     async fn heartbeat(&mut self) -> Result<Option<Vec<TopicPartition>>, CommandError> {
         self.commit().await?;
+
         let owned = self.owned_partitions();
         let request = self
             .client
@@ -187,6 +192,7 @@ impl GroupConsumer {
                 .get(p)
                 .is_some_and(|progress| progress.is_same_topic(p, &metadata))
         };
+
         let is_unchanged =
             assigned.len() == self.progress.len() && assigned.iter().all(is_retained);
         !is_unchanged || self.consumer.is_none() && !assigned.is_empty()
@@ -213,8 +219,10 @@ impl GroupConsumer {
             self.progress.clear();
             return Ok(());
         }
+
         let committed = self.client.committed_offsets(&self.group).await?;
         let metadata = self.client.cached_metadata();
+
         let mut starts = Vec::with_capacity(assigned.len());
         for partition in assigned {
             let progress = self.progress.get(&partition);
@@ -227,8 +235,10 @@ impl GroupConsumer {
             };
             starts.push(Assignment { partition, start });
         }
+
         let partitions: Vec<_> = starts.iter().map(|start| start.partition.clone()).collect();
         let consumer = Consumer::assign(&self.client, self.options.clone(), starts).await?;
+
         let with_progress = |partition: TopicPartition| {
             let topic = metadata.topics.get(&partition.topic);
             let progress = PartitionProgress {
@@ -253,11 +263,13 @@ impl GroupConsumer {
         if partitions.all(|progress| progress.committed == Some(progress.position)) {
             return Ok(());
         }
+
         // Refresh the topic ids first, because a commit identifies topics by name. A recreated
         // topic would get an offset of the old one, and the group would skip the records before it.
         let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
         self.client.metadata(TopicFilter::Named(&names)).await?;
         let metadata = self.client.cached_metadata();
+
         let uncommitted = self.progress.iter().filter(|(partition, progress)| {
             progress.committed != Some(progress.position)
                 && progress.is_same_topic(partition, &metadata)
@@ -268,6 +280,7 @@ impl GroupConsumer {
         if offsets.is_empty() {
             return Ok(());
         }
+
         let sent: BTreeMap<_, _> = offsets.iter().cloned().collect();
         let request = self
             .client
@@ -283,12 +296,14 @@ impl GroupConsumer {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Ok(())
     }
 
     /// Commits the positions, and leaves the group.
     pub(super) async fn leave(mut self) -> Result<(), CommandError> {
         let commit_result = self.commit().await;
+
         self.member.epoch = LEAVE_EPOCH;
         let request = self
             .client

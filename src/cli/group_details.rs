@@ -102,6 +102,7 @@ async fn find_online_partitions(
     let names: BTreeSet<&String> = partitions.iter().map(|p| &p.topic).collect();
     let mut names: Vec<String> = names.into_iter().cloned().collect();
     let mut deleted = Vec::new();
+
     // One unknown topic fails the whole lookup, so drop that topic and retry.
     let topics = loop {
         match fetch_topics(client, &names).await {
@@ -114,6 +115,7 @@ async fn find_online_partitions(
             }
         }
     };
+
     let has_leader = |partition: &&TopicPartition| {
         let topic = topics.get(&partition.topic);
         let metadata = topic.and_then(|topic| topic.partitions.get(&partition.partition));
@@ -146,11 +148,13 @@ pub(super) async fn fetch_committed_rows(
         "share" => client.share_start_offsets(group).await?,
         _ => client.committed_offsets(group).await?,
     };
+
     let mut assignees: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &described.members {
         let assigned = member.assigned.iter();
         assignees.extend(assigned.map(|partition| (partition.clone(), member.id.clone())));
     }
+
     let partitions: BTreeSet<TopicPartition> =
         committed.keys().chain(assignees.keys()).cloned().collect();
     let assigned_topics: BTreeSet<&str> = assignees
@@ -178,6 +182,7 @@ pub(super) async fn add_log_offsets(
     let (online, deleted) = find_online_partitions(client, &partitions).await?;
     let starts = fetch_offsets(client, &online, OffsetSpec::Earliest).await;
     let ends = fetch_offsets(client, &online, OffsetSpec::Latest).await;
+
     for row in rows {
         row.log_start = starts.get(&row.partition).copied();
         row.log_end = ends.get(&row.partition).copied();
@@ -197,11 +202,13 @@ impl DescribeGroupsArgs {
         if self.watch {
             return run_until_quit(self.watch_groups()).await;
         }
+
         let report = self.build_report(&self.common.connect().await?).await;
         report
             .warnings
             .iter()
             .for_each(|warning| print_stderr(warning));
+
         if self.common.is_json() {
             print_json(&report.json)?
         } else {
@@ -215,6 +222,7 @@ impl DescribeGroupsArgs {
     async fn watch_groups(self) -> Result<(), CommandError> {
         let client = self.common.connect_with(short_timeout_options()).await?;
         let mut last_text = None;
+
         loop {
             let report = self.build_report(&client).await;
             let mut notes = report.warnings;
@@ -222,6 +230,7 @@ impl DescribeGroupsArgs {
             notes.extend(failure.map(|failure| format!("corelog: {}", failure.message)));
             let notes_text: String = notes.iter().map(|note| escape_line(note) + "\n").collect();
             let text = report.text + &notes_text;
+
             if last_text.as_ref() != Some(&text) {
                 if self.common.is_json() {
                     notes.iter().for_each(|note| print_stderr(note));
@@ -231,6 +240,7 @@ impl DescribeGroupsArgs {
                 }
                 last_text = Some(text);
             }
+
             tokio::time::sleep(REDRAW_INTERVAL).await;
         }
     }
@@ -243,6 +253,7 @@ impl DescribeGroupsArgs {
         let mut failed = Vec::new();
         let mut missing = Vec::new();
         let mut offline = BTreeSet::new();
+
         for group in &self.groups {
             let described = client.describe_group(group).await;
             // Brokers report a group that does not exist as `Dead`.
@@ -253,6 +264,7 @@ impl DescribeGroupsArgs {
                 missing.push(group.as_str());
                 continue;
             }
+
             let result = match described {
                 Ok(described) => {
                     let rows = fetch_rows(client, group, &described).await;
@@ -277,6 +289,7 @@ impl DescribeGroupsArgs {
                 Err(error) => failed.push((group.clone(), error)),
             }
         }
+
         let completeness = match (missing.is_empty(), texts.is_empty()) {
             (true, _) => check_none_offline("the lag is unknown", &Vec::from_iter(offline)),
             (false, true) => Err(no_such_group(&missing)),
@@ -336,6 +349,7 @@ fn format_group(group: &str, described: &DescribedGroup, rows: &[GroupPartitionR
         ("TOTAL-LAG", display_or_dash(total_lag(rows))),
     ];
     let mut text = format_fields(&header);
+
     let cells = rows.iter().map(|row| {
         vec![
             row.partition.topic.clone(),
@@ -360,6 +374,7 @@ fn format_group(group: &str, described: &DescribedGroup, rows: &[GroupPartitionR
         ];
         text += &format!("\n{}", format_table(&header, &cells));
     }
+
     let members = described.members.iter().map(|member| {
         vec![
             member.id.clone(),
@@ -374,6 +389,7 @@ fn format_group(group: &str, described: &DescribedGroup, rows: &[GroupPartitionR
         let header = ["MEMBER", "INSTANCE", "CLIENT", "HOST", "PARTITIONS"];
         text += &format!("\n{}", format_table(&header, &members));
     }
+
     text
 }
 
@@ -393,6 +409,7 @@ fn group_to_json(
             "member": row.member,
         })
     });
+
     let members = described.members.iter().map(|member| {
         json!({
             "id": member.id,
@@ -401,6 +418,7 @@ fn group_to_json(
             "host": member.host,
         })
     });
+
     json!({
         "group": group,
         "type": described.kind,

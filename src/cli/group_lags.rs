@@ -28,6 +28,7 @@ pub(super) async fn fetch_group_lags(
         // After a failure the rows have no end offsets, so their lag stays unknown.
         drop(timeout(OFFSETS_TIMEOUT, add_log_offsets(client, all_rows)).await);
     }
+
     let known_lag = |(id, rows): (String, Vec<GroupPartitionRow>)| Some((id, total_lag(&rows)?));
     groups.into_iter().filter_map(known_lag).collect()
 }
@@ -53,6 +54,7 @@ async fn fetch_committed_by_group(
         }
         rows_by_group.extend(requests.join_all().await.into_iter().flatten().flatten());
     }
+
     rows_by_group.retain(|(_, rows)| !rows.is_empty());
     rows_by_group
 }

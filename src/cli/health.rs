@@ -47,10 +47,12 @@ impl HealthArgs {
         if self.watch {
             return self.watch_health().await;
         }
+
         let client = self.common.connect().await?;
         let health = client.health().await?;
         let hints = HealthHints::fetch(&client).await;
         print(&self.format_report(&client, &health, &hints).await?)?;
+
         if health.is_healthy() {
             Ok(())
         } else {
@@ -68,6 +70,7 @@ impl HealthArgs {
     async fn watch_health(self) -> Result<(), CommandError> {
         let client = self.common.connect_with(short_timeout_options()).await?;
         let mut last_state = None;
+
         loop {
             let result = client.health().await;
             let hints = if result.is_ok() {
@@ -75,11 +78,13 @@ impl HealthArgs {
             } else {
                 HealthHints::default()
             };
+
             // Compare without durations, which change with every poll.
             let state = result
                 .as_ref()
                 .map(|health| (unhealthy_reasons(health, None), format_warnings(health)));
             let state = (state.map_err(drop), hints);
+
             if last_state.as_ref() != Some(&state) {
                 let report = match result {
                     Ok(health) => self.format_report(&client, &health, &state.1).await,
@@ -91,6 +96,7 @@ impl HealthArgs {
                     last_state = Some(state);
                 }
             }
+
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -120,6 +126,7 @@ impl HealthArgs {
             };
             return Ok(state + &format_warnings(health) + &hints.to_text());
         }
+
         let mut document = health_to_json(health, &reasons);
         document["hints"] = hints.to_json();
         Ok(if self.watch {
@@ -148,6 +155,7 @@ async fn format_healthy_summary(
         }
         (Some(min), Some(max)) => format!(", with {min} to {max} replicas, all in sync"),
     };
+
     let nodes = health.nodes.len();
     let partitions = health.partitions;
     let plural = |count: usize, noun: &str| match count {
@@ -172,6 +180,7 @@ fn health_to_json(health: &ClusterHealth, reasons: &[String]) -> Value {
             "cores": node.cores,
         })
     });
+
     json!({
         "healthy": health.is_healthy(),
         "nodes": nodes.collect::<Vec<_>>(),
@@ -198,6 +207,7 @@ type OutOfSyncSince<'p> = (&'p UnhealthyPartitionInfo, Option<TimestampMs>);
 /// durations.
 fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<String> {
     let mut reasons: Vec<String> = health.problems.iter().map(format_finding).collect();
+
     let unreachable = health.nodes.iter().filter(|node| !node.is_reachable);
     for node in unreachable {
         let since = format_elapsed(node.since, now);
@@ -207,6 +217,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             "node {id} cannot be reached{since}; it has {replicas} replicas"
         ));
     }
+
     // Grouped by node id, and by whether the replica has lost its state.
     let mut out_of_sync: BTreeMap<(i32, bool), Vec<OutOfSyncSince<'_>>> = BTreeMap::new();
     for partition in &health.unhealthy_partitions {
@@ -224,6 +235,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             }
         }
     }
+
     for ((node, has_lost_state), partitions) in out_of_sync {
         let names = abbreviate_partitions(partitions.iter().map(|(partition, _)| *partition), 0);
         let earliest = partitions.iter().filter_map(|(_, since)| *since).min();
@@ -234,6 +246,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             format!("node {node} is out of sync in {names}{since}")
         });
     }
+
     let (metadata, counted): (Vec<_>, Vec<_>) = health
         .unhealthy_partitions
         .iter()
@@ -247,6 +260,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             count => format!("{count} partitions are offline: {names}"),
         });
     }
+
     // In these partitions all replicas are in sync, but new ones are still being built.
     let awaits_replicas =
         |p: &&UnhealthyPartitionInfo| p.leader.is_some() && p.out_of_sync.is_empty();
@@ -259,6 +273,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
             "under-replicated until new replicas have caught up: {growing}"
         ));
     }
+
     // Brokers list only a limited number of partitions, and none that the ACLs hide. The metadata
     // counts only if nothing else does.
     let listed = counted.iter().filter(|p| p.leader.is_some());
@@ -266,6 +281,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
         let count = health.under_replicated;
         reasons.push(format!("under-replicated partitions in total: {count}"));
     }
+
     reasons
 }
 
@@ -376,6 +392,7 @@ mod tests {
             ],
             ..ClusterHealth::default()
         };
+
         let reported = unhealthy_reasons(&health, Some(TimestampMs(200_000)));
         assert_eq!(
             reported,
@@ -414,6 +431,7 @@ mod tests {
             problems: vec![problem(DISK_FULL, 2, &[]), problem("corrupt", 3, &[0])],
             ..ClusterHealth::default()
         };
+
         let expected = [
             "node 2: disk_full",
             "node 3, t-0: corrupt",
@@ -442,6 +460,7 @@ mod tests {
                 "under-replicated partitions in total: 5000",
             ]
         );
+
         health.unhealthy_partitions.clear();
         assert_eq!(
             unhealthy_reasons(&health, None)[0],
@@ -456,6 +475,7 @@ mod tests {
             topic: METADATA_TOPIC.into(),
             ..offline(0)
         };
+
         for (count, expected) in [
             (1, "t-0 is offline"),
             (6, "6 partitions are offline: t-0, t-1, t-2 and 3 more"),

@@ -84,6 +84,7 @@ impl ContentKind {
         let (Self::Text, ParsedRecord::Template(record)) = (*self, input) else {
             return Ok(());
         };
+
         let fields = || record.fields.iter().map(|(_, bytes)| &bytes[..]);
         if fields().any(|bytes| std::str::from_utf8(bytes).is_err()) {
             if looks_like_latin1(&fields().collect::<Vec<_>>().concat()) {
@@ -95,6 +96,7 @@ impl ContentKind {
         {
             *first = first.slice(BYTE_ORDER_MARK.len()..);
         }
+
         Ok(())
     }
 }
@@ -117,6 +119,7 @@ pub(super) fn spawn_stdin_reader(
             (InputEncoding::Binary, _) | (_, RecordDelimiter::Other) => ContentKind::Binary,
             _ => ContentKind::Text,
         };
+
         loop {
             let (batch, error) = read_batch(&mut reader, &mut input, &mut content);
             let is_finished = batch.is_empty();
@@ -133,6 +136,7 @@ pub(super) fn spawn_stdin_reader(
             }
         }
     });
+
     receiver
 }
 
@@ -166,5 +170,6 @@ fn read_batch(
             }
         }
     }
+
     (batch, None)
 }

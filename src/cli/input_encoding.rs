@@ -101,6 +101,7 @@ impl<R: Read> DecodingReader<R> {
         while !self.is_finished && TextEncoding::is_partial_bom(&prefix) {
             prefix.extend(self.read_chunk()?);
         }
+
         let marked = TextEncoding::from_bom(&prefix).map_err(invalid_text)?;
         let (encoding, mark_bytes) = marked.unwrap_or(match self.requested_encoding {
             InputEncoding::Auto | InputEncoding::Binary => (TextEncoding::Utf8, 0),
@@ -108,6 +109,7 @@ impl<R: Read> DecodingReader<R> {
             InputEncoding::Utf16Le => (TextEncoding::Utf16Le, 0),
             InputEncoding::Utf16Be => (TextEncoding::Utf16Be, 0),
         });
+
         if (encoding, mark_bytes, self.delimiter) == (TextEncoding::Utf8, 0, RecordDelimiter::Line)
             && let Some(guess) = TextEncoding::detect_utf16_without_bom(&prefix)
         {
@@ -121,6 +123,7 @@ impl<R: Read> DecodingReader<R> {
                  it, or --encoding binary to store the bytes as they are"
             )));
         }
+
         Ok((TextDecoder::new(encoding), prefix.split_off(mark_bytes)))
     }
 
@@ -131,16 +134,19 @@ impl<R: Read> DecodingReader<R> {
             Some(decoder) => (decoder, self.read_chunk()?),
             None => self.detect_encoding()?,
         };
+
         let mut text = Vec::new();
         let mut decoded = decoder.push(&chunk, &mut text);
         if self.is_finished {
             decoded = decoded.and(decoder.finish());
         }
         self.decoder = Some(decoder);
+
         if self.delimiter == RecordDelimiter::Line {
             text = self.line_ends.convert(text);
         }
         self.buffered = io::Cursor::new(text);
+
         decoded.map_err(invalid_text)?;
         if self.is_finished && self.line_ends.has_only_cr_line_ends() {
             Err(invalid_text(
@@ -157,11 +163,13 @@ impl<R: Read> Read for DecodingReader<R> {
         if self.requested_encoding == InputEncoding::Binary {
             return self.source.read(buffer);
         }
+
         loop {
             let count = self.buffered.read(buffer)?;
             if count > 0 || buffer.is_empty() {
                 return Ok(count);
             }
+
             if let Some(error) = self.pending_error.take() {
                 self.is_finished = true;
                 return Err(error);
@@ -169,6 +177,7 @@ impl<R: Read> Read for DecodingReader<R> {
             if self.is_finished {
                 return Ok(0);
             }
+
             self.pending_error = self.fill_buffer().err();
         }
     }
@@ -181,6 +190,7 @@ impl CrlfConverter {
         if !self.has_pending_cr && !text.contains(&b'\r') {
             return text;
         }
+
         let mut out = Vec::with_capacity(text.len() + 1);
         for byte in text {
             if self.has_pending_cr && byte != b'\n' {
@@ -192,6 +202,7 @@ impl CrlfConverter {
                 out.push(byte);
             }
         }
+
         out
     }
 
@@ -248,6 +259,7 @@ mod tests {
             (b"\xFC\0\r\0a\0\n\0b\0\n\0", Utf16Le),
             (b"\xFC\ra\r\nb\r\n", Latin1),
         ];
+
         for (bytes, requested) in cases {
             let expected = Ok("ü\ra\nb\n".into());
             assert_eq!(
@@ -277,6 +289,7 @@ mod tests {
             let error = read(bytes, Auto, RecordDelimiter::Line).unwrap_err();
             assert!(error.contains(expected), "{error}");
         };
+
         check(b"a\0\n\0", "--encoding utf-16le");
         check(b"\0a\0\n", "--encoding utf-16be");
         check(b"\xFF\xFE\0\0a\0\0\0", "UTF-32");

@@ -35,6 +35,7 @@ pub(super) fn record_to_json(record: &ConsumedRecord) -> Value {
     object.insert("timestamp".to_owned(), json!(record.timestamp.0));
     insert_bytes(&mut object, "key", record.key.as_ref());
     insert_bytes(&mut object, "value", record.value.as_ref());
+
     if !record.headers.is_empty() {
         let headers = record.headers.iter().map(|(key, value)| {
             let mut header = JsonObject::new();
@@ -44,6 +45,7 @@ pub(super) fn record_to_json(record: &ConsumedRecord) -> Value {
         });
         object.insert("headers".to_owned(), headers.collect());
     }
+
     Value::Object(object)
 }
 
@@ -98,6 +100,7 @@ impl JsonRecordReader {
                 let reason = format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20);
                 return Err(io::Error::other(reason));
             }
+
             // Each of several concatenated files may start with a byte order mark.
             let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
             let text = text.trim_ascii_end();
@@ -117,15 +120,18 @@ fn parse_record(text: &[u8], line: u64) -> Result<JsonRecord, String> {
     let Value::Object(mut object) = value else {
         return Err(r#"a record is a JSON object, such as {"key":"k","value":"v"}"#.into());
     };
+
     let topic = match object.remove("topic") {
         None | Some(Value::Null) => None,
         Some(Value::String(topic)) => Some(topic),
         Some(_) => return Err("topic must be text".into()),
     };
+
     // The destination topic assigns its own offsets.
     object.remove("offset");
     let partition = take_number(&mut object, "partition", 0, i32::MAX)?;
     let timestamp = take_number(&mut object, "timestamp", i64::MIN, i64::MAX)?;
+
     let headers = match object.remove("headers") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Array(headers)) => {
@@ -138,6 +144,7 @@ fn parse_record(text: &[u8], line: u64) -> Result<JsonRecord, String> {
             return Err(r#"headers must be a list, such as [{"key":"k","value":"v"}]"#.into());
         }
     };
+
     let (key, value) = into_key_and_value(object)?;
     Ok(JsonRecord {
         line,
@@ -156,6 +163,7 @@ fn describe_syntax_error(text: &[u8], error: &serde_json::Error) -> String {
         return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1"
             .into();
     }
+
     // The parser has seen one line only, so its own line number would mislead.
     let reason = error.to_string();
     let reason = reason.split(" at line ").next().unwrap_or_default();
@@ -183,6 +191,7 @@ fn into_key_and_value(mut object: JsonObject) -> Result<(Option<Bytes>, Option<B
     let has_value = object.contains_key("value") || object.contains_key("value_hex");
     let key = take_bytes(&mut object, "key")?;
     let value = take_bytes(&mut object, "value")?;
+
     match object.keys().next() {
         Some(name) => Err(format!(
             "the field {name:?} is unknown. To store whole lines as values, leave out -f json"
@@ -213,6 +222,7 @@ fn insert_bytes(object: &mut JsonObject, name: &str, bytes: Option<&Bytes>) {
         object.insert(name.to_owned(), Value::Null);
         return;
     };
+
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.to_owned(), json!(text)),
         Err(_) => {

@@ -21,6 +21,7 @@ fn bytes_come_back_as_they_were_printed() {
         let mut object = JsonObject::new();
         insert_bytes(&mut object, "key", bytes.as_ref());
         insert_bytes(&mut object, "value", bytes.as_ref());
+
         let expected = JsonRecord {
             line: 1,
             key: bytes.clone(),

@@ -28,12 +28,14 @@ pub(super) async fn run_until_quit(
         }
         _ => return watch.await,
     };
+
     let mut stop = StopSignals::listen()?;
     let signal = tokio::select! {
         result = watch => return result,
         () = keyboard.wait_for_quit_key() => return Ok(()),
         signal = stop.recv() => signal,
     };
+
     // `exit` runs no destructors, so restore the terminal's modes first.
     drop(keyboard);
     std::process::exit(SIGNAL_EXIT_CODE_BASE + signal.as_raw_value())
@@ -54,6 +56,7 @@ impl KeyboardGuard {
             .remove(LocalModes::ICANON | LocalModes::ECHO);
         modes.special_codes[SpecialCodeIndex::VMIN] = 0;
         modes.special_codes[SpecialCodeIndex::VTIME] = 0;
+
         loop {
             let mut keys = [0u8; 64];
             // Set the modes on each poll, because the shell sets its own after Ctrl-Z.

@@ -46,6 +46,7 @@ impl CoordinatorListing {
             let before = self.fetch_leaders(client).await?;
             let listed = list().await?;
             let after = self.fetch_leaders(client).await?;
+
             let unstable = after.iter().enumerate();
             let unstable = unstable
                 .filter(|(index, leader)| leader.is_none() || before.get(*index) != Some(leader));
@@ -55,12 +56,14 @@ impl CoordinatorListing {
             if unstable.is_empty() {
                 return Ok((listed, Ok(())));
             }
+
             // The time counts from the first response, which may itself have waited for a broker
             // that hangs.
             if Instant::now() > *deadline.get_or_insert_with(|| Instant::now() + LEADERS_WAIT) {
                 let consequence = format!("{} may be missing", self.item_name);
                 return Ok((listed, check_none_offline(&consequence, &unstable)));
             }
+
             sleep(RETRY_INTERVAL).await;
         }
     }

@@ -36,6 +36,7 @@ impl LogLevelArgs {
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         let (info, _) = client.describe_health().await?;
+
         let mut nodes: Vec<NodeId> = info.nodes.iter().map(|node| node.broker.node).collect();
         if let Some(id) = self.node {
             nodes.retain(|node| node.0 == id);
@@ -45,6 +46,7 @@ impl LogLevelArgs {
                 return Err(CommandError::refused(message));
             }
         }
+
         let mut levels = Vec::new();
         let mut failed = Vec::new();
         for node in nodes {
@@ -53,6 +55,7 @@ impl LogLevelArgs {
                 Err(error) => failed.push((node.to_string(), error)),
             }
         }
+
         if self.common.is_json() {
             let levels = levels.iter();
             let levels = levels.map(|(node, level)| json!({ "node": node.0, "level": level }));
@@ -75,6 +78,7 @@ impl LogLevelArgs {
         if let Some(change) = change {
             client.alter_configs(&logger, &[change], false).await?;
         }
+
         let mut loggers = client.describe_configs(&logger).await?.into_iter();
         let root = loggers.find(|logger| logger.name == ROOT_LOGGER);
         Ok(root.and_then(|root| root.value).unwrap_or_default())

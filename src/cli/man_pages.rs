@@ -24,6 +24,7 @@ impl ManPagesArgs {
     pub(crate) fn run(self, command: clap::Command) -> ExitCode {
         let mut command = command.disable_help_subcommand(true);
         command.build();
+
         let written = std::fs::create_dir_all(&self.dir)
             .and_then(|()| write_pages(&command, &self.dir))
             .map_err(|e| {
@@ -38,9 +39,11 @@ fn write_pages(command: &clap::Command, dir: &Path) -> io::Result<()> {
     let page = Man::new(command.clone().after_help(None::<&'static str>));
     let mut file = File::create(dir.join(page.get_filename()))?;
     page.render(&mut file)?;
+
     if let Some(text) = command.get_after_help() {
         notes_section(&text.to_string()).to_writer(&mut file)?;
     }
+
     let mut shown = command
         .get_subcommands()
         .filter(|subcommand| !subcommand.is_hide_set());
@@ -52,6 +55,7 @@ fn write_pages(command: &clap::Command, dir: &Path) -> io::Result<()> {
 fn notes_section(text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", ["NOTES"]);
+
     for line in text.lines() {
         match line.strip_prefix("  ").map(|rest| rest.split_once("  ")) {
             Some(Some((name, meaning))) => roff
@@ -63,5 +67,6 @@ fn notes_section(text: &str) -> Roff {
             None => roff.text([roman(line)]),
         };
     }
+
     roff
 }

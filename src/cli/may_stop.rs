@@ -77,6 +77,7 @@ impl MayStopArgs {
             Some(obstacles) => obstacles,
             None => StopCheckSnapshot::fetch_obstacles(&client, node).await?,
         };
+
         let could_accept = obstacles.iter().all(|obstacle| obstacle.is_by_design);
         let mut reasons = Vec::new();
         let mut pauses = Vec::new();
@@ -87,6 +88,7 @@ impl MayStopArgs {
                 reasons.push(obstacle.message)
             }
         }
+
         if self.common.is_json() {
             print_json(&json!({
                 "node": node.0,
@@ -108,6 +110,7 @@ impl MayStopArgs {
             };
             print(&format!("no\n  {}\n{hint}", reasons.join("\n  ")))?;
         }
+
         if reasons.is_empty() {
             Ok(())
         } else {
@@ -140,6 +143,7 @@ impl StopCheckSnapshot {
                 ..CommandError::usage(format!("the cluster has no node {node}"))
             });
         }
+
         Ok(snapshot.obstacles(node, snapshot.health.now.unwrap_or_else(wall_clock_now)))
     }
 
@@ -158,6 +162,7 @@ impl StopCheckSnapshot {
         let metadata = client.metadata(TopicFilter::All).await?;
         // Fetched after the metadata, so that a node that went down meanwhile is seen as down.
         let health = client.health().await?;
+
         let is_on_node = |partition: &PartitionMetadata| partition.replicas.contains(&node);
         let topics = metadata.topics.iter();
         let topics = topics.filter(|(_, topic)| topic.partitions.values().any(is_on_node));
@@ -166,6 +171,7 @@ impl StopCheckSnapshot {
             .topics_setting(&topics, "min.insync.replicas")
             .await?;
         let settings = settings.into_iter();
+
         Ok(Self {
             min_in_sync: settings
                 .map(|(topic, min_in_sync)| (topic, min_in_sync.parse().unwrap_or(1)))
@@ -195,6 +201,7 @@ impl StopCheckSnapshot {
             .map(temporary)
             .collect();
         reasons.extend(self.controller_quorum_obstacle(node));
+
         let mut by_impact: BTreeMap<StopImpact, Vec<String>> = BTreeMap::new();
         let mut replicas = BTreeSet::new();
         for (name, topic) in &self.metadata.topics {
@@ -203,6 +210,7 @@ impl StopCheckSnapshot {
                 if !partition.replicas.contains(&node) {
                     continue;
                 }
+
                 replicas.insert(TopicPartition::new(name.as_str(), *index));
                 if let Some(impact) = StopImpact::assess(partition, min_in_sync, |replica| {
                     self.remains_up(replica, node)
@@ -218,6 +226,7 @@ impl StopCheckSnapshot {
             message: impact.describe(partitions),
             is_by_design: impact.is_by_design(),
         }));
+
         let moving = self.moves.iter().filter(|reassignment| {
             let mut nodes = reassignment.adding.iter().chain(&reassignment.removing);
             replicas.contains(&reassignment.partition) || nodes.any(|id| *id == node)
@@ -233,6 +242,7 @@ impl StopCheckSnapshot {
             let names = abbreviate_list(&moving, 0);
             reasons.push(temporary(format!("still being reassigned: {names}")));
         }
+
         reasons
     }
 
@@ -252,6 +262,7 @@ impl StopCheckSnapshot {
             let since = other.since.map(|since| now.0.abs_diff(since.0));
             since.is_some_and(|ms| Duration::from_millis(ms) < REJOIN_GRACE_PERIOD)
         });
+
         rejoined.map(|other| {
             let id = other.node;
             format!("node {id} has only just become reachable: try again in a few seconds")
@@ -263,16 +274,19 @@ impl StopCheckSnapshot {
         if !self.voters.contains(&node) {
             return None;
         }
+
         let unhealthy = self.health.unhealthy_partitions.iter();
         let metadata = unhealthy.filter(|partition| partition.topic == METADATA_TOPIC);
         let out_of_sync: Vec<NodeId> = metadata
             .flat_map(|partition| partition.out_of_sync.iter().map(|replica| replica.node))
             .collect();
+
         let remaining = self.voters.iter();
         let remaining = remaining
             .filter(|voter| self.remains_up(**voter, node) && !out_of_sync.contains(voter));
         let remaining = remaining.count();
         let total = self.voters.len();
+
         (remaining <= total / 2).then(|| {
             let suffix = if out_of_sync.is_empty() {
                 ""
@@ -305,6 +319,7 @@ impl StopImpact {
             .iter()
             .filter(|replica| remains_up(**replica));
         let in_sync = in_sync.count();
+
         // The broker caps `min.insync.replicas` at the number of replicas.
         let min_in_sync = min_in_sync.min(replicas);
         match in_sync {

@@ -19,6 +19,7 @@ fn cluster(assignments: &[&[i32]]) -> StopCheckSnapshot {
         nodes: nodes.collect(),
         ..ClusterHealth::default()
     };
+
     let partitions = assignments.iter().zip(0..).map(|(replicas, index)| {
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let partition = PartitionMetadata {
@@ -35,6 +36,7 @@ fn cluster(assignments: &[&[i32]]) -> StopCheckSnapshot {
         partitions: partitions.collect(),
         ..TopicMetadata::default()
     };
+
     StopCheckSnapshot {
         health,
         metadata: Metadata {
@@ -68,6 +70,7 @@ fn partitions_that_need_the_node_are_named_by_their_reason() {
             "t-1, t-3 would lose the quorum: 1 of 2 replicas would be in sync",
         ],
     );
+
     snapshot = cluster(&[&[1, 2, 3]]);
     snapshot.min_in_sync.insert("t".to_owned(), 3);
     check(
@@ -84,11 +87,13 @@ fn a_replica_that_is_out_of_sync_or_lost_does_not_count() {
     let partition = topic.partitions.get_mut(&PartitionIndex(0)).unwrap();
     partition.in_sync.pop();
     check(&snapshot, &[lost]);
+
     // The health reports the node as unreachable before its replicas leave the ISR.
     snapshot = cluster(&[&[1, 2, 3]]);
     snapshot.health.nodes[2].is_reachable = false;
     let metadata = "the controller quorum would be lost: 1 of 3 voters would be available";
     check(&snapshot, &[metadata, lost]);
+
     // The unreachable node itself may stop.
     assert!(snapshot.reasons(NodeId(3), NOW).is_empty());
 }
@@ -118,8 +123,10 @@ fn moves_that_concern_the_node_are_waited_for() {
         removing: vec![NodeId(removing)],
         reason: None,
     };
+
     snapshot.moves = vec![reassignment(2, 3, 2)];
     check(&snapshot, &[]);
+
     snapshot
         .moves
         .extend([reassignment(0, 4, 3), reassignment(1, 1, 2)]);

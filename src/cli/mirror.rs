@@ -144,6 +144,7 @@ impl SourceArgs {
             }
             prefix_with_side("source", failure)
         };
+
         let route = ClusterRoute::from_file(&self.source).map_err(with_hint)?;
         route
             .connect_client(mirror_client_options())
@@ -219,6 +220,7 @@ fn warn_of_unknown_variables() {
             .get_arguments()
             .filter_map(|flag| flag.get_env()?.to_str()),
     );
+
     for (name, _) in std::env::vars_os() {
         let name = escape_line(&name.to_string_lossy());
         // Kubernetes sets these for a service that is called corelog-mirror.
@@ -226,6 +228,7 @@ fn warn_of_unknown_variables() {
         if is_from_kubernetes || known_names.contains(&name.as_str()) {
             continue;
         }
+
         let similar = corelog_base::nearest_name(&name, known_names.iter().copied());
         let hint = match similar.filter(|similar| similar.starts_with(ENV_PREFIX)) {
             Some(similar) => format!("did you mean {similar}?"),
@@ -244,6 +247,7 @@ async fn run_until_stopped(arguments: MirrorRunArgs) -> Result<(), CommandError>
         corelog_logging::configure(corelog_logging::level(), LogFormat::Json);
     }
     warn_of_unknown_variables();
+
     let mut running = pin!(run_mirror(arguments));
     let result = loop {
         tokio::select! {
@@ -252,6 +256,7 @@ async fn run_until_stopped(arguments: MirrorRunArgs) -> Result<(), CommandError>
             () = tokio::time::sleep(Duration::from_secs(1)) => corelog_logging::log_due_repeats(),
         }
     };
+
     corelog_logging::flush_repeats();
     result
 }
@@ -265,6 +270,7 @@ async fn run_mirror(arguments: MirrorRunArgs) -> Result<(), CommandError> {
         rate: arguments.rate,
         replicas: arguments.replicas,
     };
+
     let destination = arguments.common.connect_with(mirror_client_options()).await;
     let destination = destination.map_err(|failure| prefix_with_side("destination", failure))?;
     let clusters = arguments.source.connect_pair(destination).await?;

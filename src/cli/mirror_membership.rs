@@ -39,6 +39,7 @@ pub(crate) async fn include(arguments: IncludeArgs) -> Result<(), CommandError> 
     let lines = pair::include(&clusters, &arguments.topics)
         .await
         .map_err(multiline_error)?;
+
     if lines.is_empty() {
         print_stderr("These topics are mirrored or promoted already.");
     }
@@ -62,6 +63,7 @@ fn print_topic_messages(
         let done = lines.map(|(topic, text)| json!({"topic": topic, "message": text}));
         return print_json(&json!({"done": Value::from_iter(done)}));
     }
+
     print(&String::from_iter(lines.map(|(topic, text)| {
         escape_line(&format!("{topic}: {text}")) + "\n"
     })))

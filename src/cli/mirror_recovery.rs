@@ -42,6 +42,7 @@ pub(crate) async fn end_reverse(arguments: EndReverseArgs) -> Result<(), Command
     let command = EndReverse {
         destination: switch.common.connect().await?,
     };
+
     let plan = command
         .plan(&switch.topics)
         .await
@@ -58,6 +59,7 @@ pub(crate) async fn unfence(arguments: UnfenceArgs) -> Result<(), CommandError> 
         source: arguments.source.connect_source().await?,
         keep: arguments.keep,
     };
+
     let plan = command
         .plan(&switch.topics)
         .await
@@ -74,6 +76,7 @@ pub(crate) async fn reattach(arguments: ReattachArgs) -> Result<(), CommandError
     let command = Reattach {
         sides: arguments.source.connect_pair(destination).await?,
     };
+
     let plan = command
         .plan(&switch.topics)
         .await

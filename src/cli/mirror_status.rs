@@ -28,8 +28,10 @@ pub(crate) async fn show_status(arguments: MirrorStatusArgs) -> Result<(), Comma
     let selection = (!topics.is_empty())
         .then(|| TopicSelection::parse(&topics))
         .transpose()?;
+
     let client = common.connect().await?;
     let status = corelog_mirror::status(&client, selection.as_ref()).await?;
+
     let has_topic_difference = status
         .differences
         .iter()
@@ -40,6 +42,7 @@ pub(crate) async fn show_status(arguments: MirrorStatusArgs) -> Result<(), Comma
             ..CommandError::refused(format!("no mirrored topic matches {}", topics.join(", ")))
         });
     }
+
     if common.is_json() {
         print_json(&json!(status))?
     } else {
@@ -59,6 +62,7 @@ fn format_status(status: &MirrorStatus) -> String {
     if status.topics.is_empty() {
         return "No topic is mirrored. Start with 'corelog mirror run --source FILE --topics PATTERN'.\n".to_owned();
     }
+
     let header = [
         "TOPIC",
         "ROLE",
@@ -70,6 +74,7 @@ fn format_status(status: &MirrorStatus) -> String {
     ];
     let rows: Vec<_> = status.topics.iter().map(topic_row).collect();
     let mut parts = vec![format_table(&header, &rows)];
+
     if !status.groups.is_empty() {
         let rows: Vec<_> = status.groups.iter().map(group_row).collect();
         parts.push(format_table(&["GROUP", "SAFE TO MOVE", "WHY"], &rows));
@@ -77,6 +82,7 @@ fn format_status(status: &MirrorStatus) -> String {
     if !status.differences.is_empty() {
         parts.push(format_differences(&status.differences));
     }
+
     for (title, lines) in [
         (
             "Users that only the source has (add them with 'corelog user create')",
@@ -94,6 +100,7 @@ fn format_status(status: &MirrorStatus) -> String {
             parts.push(format!("{title}:\n  {}\n", lines.join("\n  ")));
         }
     }
+
     parts.join("\n")
 }
 

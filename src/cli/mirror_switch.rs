@@ -101,6 +101,7 @@ pub(crate) async fn promote(arguments: PromoteArgs) -> Result<(), CommandError> 
         timeout: arguments.timeout,
         accept: arguments.accepted.accept,
     };
+
     let plan = command
         .plan(&switch.topics)
         .await
@@ -119,6 +120,7 @@ pub(crate) async fn failover(arguments: FailoverArgs) -> Result<(), CommandError
     let switch = arguments.switch;
     let destination = switch.common.connect().await?;
     let command = Failover { destination };
+
     let plan = command
         .plan(&switch.topics)
         .await
@@ -142,6 +144,7 @@ pub(crate) async fn failback(arguments: FailbackArgs) -> Result<(), CommandError
         timeout: arguments.timeout,
         accept: arguments.accepted.accept,
     };
+
     let plan = command
         .plan(&switch.topics)
         .await
@@ -182,6 +185,7 @@ impl SwitchArgs {
                 CommandError::refused("the plan can't be printed, so nothing was changed")
             })?
         }
+
         let done = if self.dry {
             print_stderr("Nothing was changed.");
             Vec::new()
@@ -190,6 +194,7 @@ impl SwitchArgs {
             print_stderr("If this command is interrupted, run it again.");
             Box::pin(run).await.map_err(multiline_error)?
         };
+
         if self.common.is_json() {
             print_json(&json!({
                 "plan": lines_to_json(&plan),
@@ -208,10 +213,12 @@ impl SwitchArgs {
         if self.yes || !io::stdin().is_terminal() {
             return Ok(());
         }
+
         print_stderr("Continue? [y/N]");
         let mut answer = String::new();
         let read = io::stdin().read_line(&mut answer);
         read.map_err(|error| CommandError::usage(format!("cannot read the answer: {error}")))?;
+
         if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             Ok(())
         } else {

@@ -41,6 +41,7 @@ impl MovesArgs {
         if !self.cancel.is_empty() {
             return self.cancel_moves(&client).await;
         }
+
         let moves = client.list_moves().await?;
         let mut rows = Vec::new();
         let mut values = Vec::new();
@@ -49,6 +50,7 @@ impl MovesArgs {
             tokio::time::sleep(RATE_SAMPLE_INTERVAL).await;
             let after = fetch_replica_sizes(&client).await?;
             let health = client.health().await?;
+
             for reassignment in &moves {
                 let estimate = MoveEstimate {
                     bytes_left: bytes_remaining(reassignment, &after),
@@ -65,6 +67,7 @@ impl MovesArgs {
                         "no node reports its size".to_owned()
                     }
                 });
+
                 let reason = reassignment.reason.clone().unwrap_or_default();
                 values.push(json!({
                     "topic": reassignment.partition.topic,
@@ -89,6 +92,7 @@ impl MovesArgs {
                 ]);
             }
         }
+
         match (self.common.is_json(), rows.is_empty()) {
             (true, _) => print_json(&json!(values)),
             (false, true) => print("no partition moves\n"),
@@ -116,10 +120,12 @@ impl MovesArgs {
                     status
                 }
             };
+
             let topic = &partition.topic;
             let index = partition.partition.0;
             values.push(json!({"topic": topic, "partition": index, "status": status}));
         }
+
         if self.common.is_json() {
             print_json(&json!(values))?
         } else {
@@ -139,6 +145,7 @@ pub(super) fn move_blocker(reassignment: &PartitionMove, health: &ClusterHealth)
     if let Some(node) = reassignment.adding.iter().find(is_unreachable) {
         return Some(format!("waits for node {node}, which can't be reached"));
     }
+
     let is_leaderless = health.unhealthy_partitions.iter().any(|unhealthy| {
         unhealthy.leader.is_none()
             && unhealthy.topic == reassignment.partition.topic
@@ -170,6 +177,7 @@ async fn fetch_replica_sizes(client: &Client) -> Result<ReplicaSizes, Error> {
             sizes.insert((node.node, replica.partition), replica.bytes);
         }
     }
+
     Ok(sizes)
 }
 
@@ -186,6 +194,7 @@ fn bytes_remaining(reassignment: &PartitionMove, sizes: &ReplicaSizes) -> u64 {
         .iter()
         .filter(|((_, partition), _)| *partition == reassignment.partition);
     let full_size = replicas.map(|(_, bytes)| *bytes).max().unwrap_or(0);
+
     let size = |node: &NodeId| {
         sizes
             .get(&(*node, reassignment.partition.clone()))
@@ -220,6 +229,7 @@ impl fmt::Display for MoveEstimate {
                     seconds @ 120..7200 => format!("{} min", seconds / 60),
                     seconds => format!("{} h", seconds / 3600),
                 };
+
                 if rate < MIB {
                     write!(f, "{} KiB/s, done in {time}", rate.div_ceil(KIB))
                 } else {
@@ -245,6 +255,7 @@ impl DrainRateTracker {
     ) -> Result<MoveEstimate, Error> {
         let sizes = fetch_replica_sizes(client).await?;
         let moves = client.list_moves().await?;
+
         let replicas = sizes
             .iter()
             .filter(|((replica_node, _), _)| Some(*replica_node) == node);
@@ -254,11 +265,13 @@ impl DrainRateTracker {
             .map(|reassignment| bytes_copied(reassignment, &sizes))
             .sum();
         let left = total_bytes.saturating_sub(copied_bytes);
+
         let before = self.0.replace((Instant::now(), left));
         let per_second = before.map_or(0, |(sampled_at, left_before)| {
             let elapsed_ms = u64::try_from(sampled_at.elapsed().as_millis()).unwrap_or(u64::MAX);
             left_before.saturating_sub(left).saturating_mul(1000) / elapsed_ms.max(1)
         });
+
         Ok(MoveEstimate {
             bytes_left: left,
             bytes_per_second: per_second,
@@ -284,6 +297,7 @@ mod tests {
                 expected
             );
         };
+
         check(0, 9, "nearly done");
         check(5 << 20, 0, "5 MiB to copy");
         check(4 << 20, 200 << 10, "200 KiB/s, done in 20 s");
@@ -302,6 +316,7 @@ mod tests {
         };
         let size = |node, bytes| ((NodeId(node), partition.clone()), bytes);
         let sizes = ReplicaSizes::from([size(1, 100), size(2, 90), size(3, 30)]);
+
         assert_eq!(
             (
                 bytes_remaining(&reassignment, &sizes),

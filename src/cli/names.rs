@@ -31,6 +31,7 @@ pub(crate) fn split_names(text: &str) -> Vec<String> {
             None => names.push(part.to_owned()),
         }
     }
+
     if names.len() == 1 {
         return names;
     }
@@ -53,6 +54,7 @@ pub(crate) fn parse_single_name(text: &str) -> Result<String, String> {
         }
         return Ok(text.to_owned());
     }
+
     match &names[..] {
         [name] => Ok(name.clone()),
         _ => Err(

@@ -87,6 +87,7 @@ fn parse_offset_arg_at(text: &str, now: TimestampMs) -> Result<OffsetArg, String
             Err(_) => "give it as start, end, N, +N, -N or @TIME".to_owned(),
         })
     };
+
     Ok(match text.to_ascii_lowercase().as_str() {
         "start" | "earliest" | "oldest" | "beginning" => OffsetArg::Start,
         "end" | "latest" | "newest" => OffsetArg::End,
@@ -106,6 +107,7 @@ fn parse_range_at(text: &str, now: TimestampMs) -> Result<OffsetRangeArg, String
         Ok(from) => return Ok(OffsetRangeArg { from, to: None }),
         Err(error) => error,
     };
+
     for (colon, _) in text.rmatch_indices(':') {
         let first = &text[..colon];
         let second = &text[colon + 1..];
@@ -118,6 +120,7 @@ fn parse_range_at(text: &str, now: TimestampMs) -> Result<OffsetRangeArg, String
             Ok(OffsetArg::Time(_)) => parse_time(second, now).map(OffsetArg::Time).or(Err(error)),
             _ => Err(error),
         });
+
         match (from, to) {
             (Ok(from), Ok(to)) => {
                 check_unambiguous(first, second, from)?;
@@ -130,6 +133,7 @@ fn parse_range_at(text: &str, now: TimestampMs) -> Result<OffsetRangeArg, String
             _ => {}
         }
     }
+
     Err(best_error)
 }
 
@@ -139,9 +143,11 @@ fn check_unambiguous(first: &str, second: &str, from: OffsetArg) -> Result<(), S
     let (OffsetArg::Time(time), true) = (from, is_digits(second)) else {
         return Ok(());
     };
+
     let as_offset = format!("@{}:{second}", format_time(time));
     let is_bare = is_digits(&first[1..]);
     let is_without_seconds = first.matches(':').count() == 1 && !first.ends_with(['Z', 'z']);
+
     let (alternative, spelling) = match second.len() {
         TIMESTAMP_DIGITS_MIN.. if is_bare => ("a time", format!("{first}:@{second}")),
         // `@` and up to two digits could be an hour.
@@ -152,6 +158,7 @@ fn check_unambiguous(first: &str, second: &str, from: OffsetArg) -> Result<(), S
         ..=2 if is_without_seconds => ("seconds", "seconds from 00 to 59".to_owned()),
         _ => return Ok(()),
     };
+
     Err(format!(
         "{second} can mean {alternative} or an end offset: write {spelling} or {as_offset}"
     ))
@@ -190,18 +197,21 @@ impl OffsetArg {
             }
             Ok::<_, CommandError>(offsets)
         };
+
         let starts = list_offsets(OffsetSpec::Earliest).await?;
         let ends = list_offsets(OffsetSpec::Latest).await?;
         let times = match self {
             Self::Time(time) => list_offsets(OffsetSpec::Time(time)).await?,
             _ => BTreeMap::new(),
         };
+
         let locate = |partition: &TopicPartition| {
             let (Some(&start), Some(&end)) = (starts.get(partition), ends.get(partition)) else {
                 return Err(CommandError::refused(format!(
                     "the leader of {partition} did not report its offsets"
                 )));
             };
+
             let offset = match self {
                 Self::Start => start,
                 Self::End => end,
@@ -217,6 +227,7 @@ impl OffsetArg {
                 end,
             })
         };
+
         partitions.iter().map(locate).collect()
     }
 }

@@ -96,11 +96,13 @@ impl FileOwner {
         else {
             return work();
         };
+
         let description = format!("user {user}, who owns {}", path.display());
         let groups: Vec<Gid> = groups_of_user(*user).unwrap_or_default();
         // `chown USER DIR` leaves root's group, which may read files that the owner may not.
         let group = Gid::from_raw(if *group == 0 { NO_GROUP } else { *group });
         let user = Uid::from_raw(*user);
+
         // Linux keeps the identity per thread, and this thread ends with the work.
         let as_owner = || {
             set_thread_groups(&groups)
@@ -118,6 +120,7 @@ impl FileOwner {
                 }
             })
         };
+
         let result = std::thread::scope(|scope| scope.spawn(as_owner).join());
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
@@ -132,6 +135,7 @@ fn find_foreign_owner(path: &Path, sudo_uid: Option<u32>) -> Option<ForeignOwner
         .ok()
         .filter(|_| geteuid().is_root());
     let follow_link = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
+
     std::iter::successors(first, follow_link)
         .take(SYMLINKS_MAX)
         .find_map(|path| {
@@ -165,6 +169,7 @@ fn groups_of_user(user: u32) -> Option<Vec<Gid>> {
                 [name, _, id, group, ..] if id.parse() == Ok(user) => Some((name, group)),
                 _ => None,
             })?;
+
     let groups = fs::read_to_string("/etc/group").ok()?;
     let supplementary =
         groups
@@ -173,6 +178,7 @@ fn groups_of_user(user: u32) -> Option<Vec<Gid>> {
                 [_, _, id, members] if members.split(',').any(|member| member == name) => Some(id),
                 _ => None,
             });
+
     Some(
         supplementary
             .chain([primary])
@@ -199,7 +205,9 @@ mod tests {
                 .ok()
                 .unwrap()
         };
+
         assert_eq!(inside(), original);
+
         if geteuid().is_root() {
             for (group, expected) in [(54322, 54322), (0, NO_GROUP)] {
                 std::os::unix::fs::chown(dir.path(), Some(54321), Some(group)).unwrap();
@@ -211,6 +219,7 @@ mod tests {
             let line = b"\nbecoming the owner of a directory: SKIPPED: needs root\n";
             io::stderr().write_all(line).unwrap();
         }
+
         assert_eq!(identity(), original);
     }
 }

@@ -153,6 +153,7 @@ impl ProduceArgs {
             AcksArg::Leader => Acks::Leader,
             AcksArg::All => Acks::All,
         };
+
         ProducerOptions {
             acks,
             codec: match self.compression {
@@ -177,14 +178,17 @@ impl ProduceArgs {
             }
             InputFormat::Json => InputParser::Json(JsonRecordReader::default()),
         };
+
         let client = self.common.connect_with(ClientOptions::default()).await?;
         let producer = Producer::new(&client, self.producer_options())?;
+
         let mut input = spawn_stdin_reader(reader, self.encoding);
         let mut in_flight = InFlightRecords::default();
         let mut tally = DeliveryTally::new(self.quiet);
         let mut is_reading = true;
         let mut timestamps = TimestampCheck::new(client.clone());
         let stall_reporter = ProduceStallReporter::spawn(client);
+
         while is_reading || !in_flight.is_empty() {
             stall_reporter.set_waiting(!in_flight.is_empty());
             let may_read = is_reading && in_flight.len() < IN_FLIGHT_MAX;
@@ -214,6 +218,7 @@ impl ProduceArgs {
                 () = sleep(FINAL_DELIVERY_TIMEOUT), if tally.has_fatal_error() => break,
             }
         }
+
         tally.finish(in_flight.len() as u64)
     }
 
@@ -235,6 +240,7 @@ impl ProduceArgs {
                     return false;
                 }
             };
+
             let to_check = record.timestamp.map(|time| (record.topic.clone(), time));
             let names_partition = record.partition.is_some() && self.partition.is_none();
             match producer.send(record).await {
@@ -253,10 +259,12 @@ impl ProduceArgs {
                     }
                 }
             }
+
             if tally.has_fatal_error() {
                 return false;
             }
         }
+
         true
     }
 
@@ -268,12 +276,14 @@ impl ProduceArgs {
             }
             ParsedRecord::Json(json) => (json.line, self.record_from_json(json)),
         };
+
         if self.repartition {
             record.partition = None;
         }
         if self.tombstone && record.value.as_ref().is_some_and(Bytes::is_empty) {
             record.value = None;
         }
+
         if record.topic.is_empty() {
             return Err(CommandError::usage(match self.f {
                 InputFormat::Template(_) => {
@@ -286,6 +296,7 @@ impl ProduceArgs {
                 }
             }));
         }
+
         Ok((line, record))
     }
 
@@ -328,6 +339,7 @@ impl ProduceArgs {
     ) -> Result<NewRecord, CommandError> {
         let invalid = |reason| CommandError::usage(format!("line {line} of the input: {reason}"));
         let mut record = self.record_from_flags();
+
         for (field, bytes) in fields {
             match field {
                 RecordField::Topic => record.topic = String::from_utf8_lossy(&bytes).into_owned(),
@@ -344,6 +356,7 @@ impl ProduceArgs {
                 _ => record.headers.extend(parse_headers_field(&bytes)),
             }
         }
+
         if line == 1
             && record
                 .value
@@ -360,6 +373,7 @@ impl ProduceArgs {
         let partition = delivered.partition.partition.0;
         let offset = delivered.offset.map(|o| o.0);
         let timestamp = delivered.timestamp.0;
+
         if self.common.is_json() {
             let topic = &delivered.partition.topic;
             let value = json!({
@@ -370,6 +384,7 @@ impl ProduceArgs {
             });
             return value.to_string();
         }
+
         let offset = offset.map_or("unknown".to_owned(), |o| o.to_string());
         format!("Produced to partition {partition} at offset {offset} with timestamp {timestamp}.")
     }

@@ -31,9 +31,11 @@ pub(crate) fn parse_with_unit(unit: SettingUnit, text: &str) -> Result<Option<i6
     const EXACT_MAX: f64 = (1u64 << 53) as f64;
     /// The distance from an integer that counts as a rounding error, as in `1.1MB`.
     const ROUNDING_TOLERANCE: f64 = 1e-3;
+
     let Some(amount) = sum_terms(unit, text)? else {
         return Ok(None);
     };
+
     let is_integer = amount < EXACT_MAX && (amount - amount.round()).abs() < ROUNDING_TOLERANCE;
     let integer = is_integer.then(|| amount.round() as i64);
     Ok(unit.parse_value(text).or(integer))
@@ -51,6 +53,7 @@ fn sum_terms(unit: SettingUnit, text: &str) -> Result<Option<f64>, String> {
         let (suffix, after) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
         let term = format!("{count}{}", suffix.trim());
         let unit_term = format!("1{}", suffix.trim());
+
         if let Some(ambiguity) = unit.ambiguity(&term) {
             return Err(format!("{term} {ambiguity}"));
         }
@@ -68,9 +71,11 @@ fn sum_terms(unit: SettingUnit, text: &str) -> Result<Option<f64>, String> {
         if sum.is_some() && unit == SettingUnit::Bytes {
             return Ok(None);
         }
+
         sum = Some(sum.unwrap_or(0.0) + count * factor as f64);
         rest = after;
     }
+
     Ok(sum)
 }
 
@@ -97,9 +102,11 @@ mod tests {
             let expected = Ok(Duration::from_micros(micros));
             assert_eq!(parse_duration(text), expected, "{text}");
         }
+
         for invalid in ["", "-1", "-1s", "1h30", "1,5h", "s", "1KiB", "NaN", "inf"] {
             assert!(parse_duration(invalid).is_err(), "{invalid}");
         }
+
         let error = parse_duration("2M").unwrap_err();
         assert!(error.contains("2 minutes or 2 months"), "{error}");
     }
@@ -114,9 +121,11 @@ mod tests {
         ] {
             assert_eq!(parse_size(text), Ok(bytes), "{text}");
         }
+
         for invalid in ["", "-1", "0.5", "0.1KiB", "1KiB1B", "1s"] {
             assert!(parse_size(invalid).is_err(), "{invalid}");
         }
+
         for (text, ambiguity) in [
             ("1k", "1KB or 1KiB"),
             ("1.5M", "1MB or 1MiB"),

@@ -183,6 +183,7 @@ impl QuotaEntityArgs {
             (self.client_id.clone(), self.default_client_id),
             (self.ip.map(|ip| ip.to_string()), self.default_ip),
         ];
+
         let given = ENTITY_TYPES
             .iter()
             .zip(parts)
@@ -212,6 +213,7 @@ impl SetQuotaArgs {
             .iter()
             .map(|(key, value)| (key.as_str(), Some(*value)))
             .collect();
+
         let entity = self.entity.to_entity();
         self.common
             .connect()
@@ -227,6 +229,7 @@ impl DeleteQuotaArgs {
     async fn run(self) -> Result<(), CommandError> {
         let entity = self.entity.to_entity();
         let client = self.common.connect().await?;
+
         let mut values = client.quotas().await?.remove(&entity).unwrap_or_default();
         values.retain(|key, _| {
             self.only.is_empty()
@@ -241,6 +244,7 @@ impl DeleteQuotaArgs {
                 ..CommandError::refused(format!("{} has no such quota", format_entity(&entity)))
             });
         }
+
         let changes: Vec<_> = values.keys().map(|key| (key.as_str(), None)).collect();
         client.alter_quota(&entity, &changes).await?;
         print_changes(&self.common, "Deleted", &entity, &values)
@@ -259,6 +263,7 @@ impl ListQuotasArgs {
                     .collect(),
             );
         }
+
         let limits = QuotaLimit::value_variants()
             .iter()
             .map(|limit| limit.key_and_column());
@@ -280,6 +285,7 @@ impl ListQuotasArgs {
                 .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
                 .collect()
         });
+
         let header = ENTITY_TYPES
             .iter()
             .map(|(.., column)| *column)
@@ -301,6 +307,7 @@ fn print_changes(
     if common.is_json() {
         return print_json(&quota_to_json(entity, values));
     }
+
     let entity_name = format_entity(entity);
     let lines = values
         .iter()

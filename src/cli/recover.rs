@@ -64,6 +64,7 @@ impl RecoverArgs {
             }
             validate_lost_nodes(&self.lost, &health, &offline).map_err(CommandError::refused)?;
         }
+
         if self.common.is_json() {
             let offline = offline.iter().map(|report| {
                 json!({
@@ -84,6 +85,7 @@ impl RecoverArgs {
         } else {
             print(&format_listing(&offline, &self.lost, &health))?;
         }
+
         if self.lost.is_empty() {
             Ok(())
         } else {
@@ -103,6 +105,7 @@ impl RecoverArgs {
             .iter()
             .filter(|report| report.prospect != RecoveryProspect::CanElect);
         let to_recover: Vec<&OfflinePartitionReport> = to_recover.collect();
+
         let mut failed = Vec::new();
         for report in &to_recover {
             // Recovery can take long. Check again, so that a node that went down meanwhile is not
@@ -113,6 +116,7 @@ impl RecoverArgs {
             }
             failed.extend(self.recover_partition(client, report).await.err());
         }
+
         print_restore_advice(client, &to_recover).await;
         if !failed.is_empty() {
             return Err(CommandError {
@@ -148,6 +152,7 @@ impl RecoverArgs {
         let mut report = report.clone();
         loop {
             check_losses_accepted(&self.lost, &report)?;
+
             let election = match report.prospect {
                 RecoveryProspect::NoReplica => {
                     client.restart_partition_empty(partition, numbering).await
@@ -157,6 +162,7 @@ impl RecoverArgs {
             if election.map_err(|error| error.to_string())? == UncleanElectionStatus::Done {
                 return Ok(());
             }
+
             // The chosen replica is still reading its log, and may turn out to be corrupt. The next
             // request chooses again, so check again what it would give up.
             let offline = client.offline_partitions().await;
@@ -180,6 +186,7 @@ async fn print_restore_advice(client: &Client, recovered: &[&OfflinePartitionRep
     if topics.is_empty() {
         return;
     }
+
     let names = Vec::from_iter(topics.iter().copied());
     match client.describe_tier(&names).await {
         Ok(tier) => {
@@ -202,6 +209,7 @@ fn check_losses_accepted(lost: &[i32], report: &OfflinePartitionReport) -> Resul
     let Some(node) = nodes_to_give_up(report).find(|node| !lost.contains(node)) else {
         return Ok(());
     };
+
     let required: BTreeSet<i32> = nodes_to_give_up(report)
         .chain(lost.iter().copied())
         .collect();
@@ -248,6 +256,7 @@ fn validate_lost_nodes(
                 "the cluster has no node {node}. If it was removed, it has no replicas that could be given up: {remedy}"
             ));
         }
+
         if !unreachable.contains(node)
             && !offline
                 .iter()
@@ -257,6 +266,7 @@ fn validate_lost_nodes(
             return Err(format!("node {node} can be reached: it is not lost"));
         }
     }
+
     let unnamed = unreachable.iter().find(|node| !lost.contains(node));
     match unnamed {
         None => Ok(()),
@@ -276,6 +286,7 @@ fn format_listing(
     if offline.is_empty() {
         return "all partitions have a leader\n".to_owned();
     }
+
     let mut listing = format_partitions(offline);
     if lost.is_empty() {
         listing += "\n";
@@ -309,6 +320,7 @@ fn recovery_advice(offline: &[OfflinePartitionReport], unreachable: &BTreeSet<i3
         };
         return format!("{status}: check again in a few seconds.\n");
     }
+
     let mut lost: BTreeSet<i32> = offline.iter().flat_map(nodes_to_give_up).collect();
     let mut advice = String::new();
     let reachable: Vec<i32> = lost.difference(unreachable).copied().collect();
@@ -319,12 +331,14 @@ fn recovery_advice(offline: &[OfflinePartitionReport], unreachable: &BTreeSet<i3
             format_node_ids(reachable)
         );
     }
+
     lost.extend(unreachable);
     if lost.is_empty() {
         return "The replica set was changing: 'kafka-leader-election.sh --election-type unclean' lets these partitions continue \
                 with the most complete replica.\n"
             .to_owned();
     }
+
     let opening = if unreachable.is_empty() {
         "If the disk that these nodes had before exists, start them on it. If it is"
     } else {
@@ -374,6 +388,7 @@ mod tests {
                 "{reason}"
             ),
         };
+
         check(&[2, 3], "");
         check(&[3, 2], "");
         check(&[2, 3, 4], "");
@@ -406,10 +421,12 @@ mod tests {
                 let has_all = expected.iter().all(|words| text.contains(words));
                 assert!(has_all && text.lines().count() == expected.len(), "{text}");
             };
+
         let soon = &offline_partition(RecoveryProspect::CanElect, &[]);
         let silent = &offline_partition(RecoveryProspect::AwaitsReport, &[]);
         let two = &offline_partition(RecoveryProspect::NeedsNodes, &[2, 3]);
         let none = &offline_partition(RecoveryProspect::NoReplica, &[2, 3]);
+
         check(
             &[soon, silent],
             &[],
@@ -417,6 +434,7 @@ mod tests {
         );
         check(&[soon], &[4], &["check again"]);
         check(&[two], &[2, 3, 4], &["--lost 2,3,4"]);
+
         // The replica of node 2 is corrupt.
         check(&[soon, two], &[3], &["their state: 2.", "--lost 2,3"]);
         check(&[two], &[], &["their state: 2,3.", "--lost 2,3"]);
@@ -429,6 +447,7 @@ mod tests {
         let offline = [offline_partition(RecoveryProspect::NeedsNodes, &[2, 3])];
         let listing = format_listing(&offline, &[], &health(&[2, 3]));
         assert!(listing.starts_with("orders:0  node 1 has") && listing.ends_with("--lost 2,3\n"));
+
         assert_eq!(
             format_listing(&offline, &[2, 3], &health(&[2, 3]))
                 .lines()

@@ -10,6 +10,7 @@ pub(super) fn render_markdown(mut root: Command) -> String {
     root.build();
     let mut commands = Vec::new();
     collect_commands(&root, "corelog", &mut commands);
+
     let mut page = format!(
         "# Commands\n\nThis page is the output of `corelog reference`. `corelog COMMAND --help` prints \
          the same for one command.\n\n{}\n\n| command | what it does |\n|---|---|\n",
@@ -27,12 +28,14 @@ pub(super) fn render_markdown(mut root: Command) -> String {
             name.replace(' ', "-")
         );
     }
+
     // `consume` has all common options, so their help is taken from there.
     let example = root.find_subcommand("consume").into_iter();
     let shared = example
         .flat_map(Command::get_arguments)
         .filter(|arg| is_common_option(arg));
     page += &format!("\n## Common options\n\n{}", render_options(shared));
+
     for (name, command) in commands {
         page += &render_section(&name, command);
     }
@@ -65,6 +68,7 @@ fn render_section(name: &str, command: &Command) -> String {
     if !aliases.is_empty() {
         text += &format!("\nAlso called `{}`.\n", aliases.join("`, `"));
     }
+
     let is_shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help";
     let arguments = command.get_arguments().filter(is_shown);
     let (shared, specific): (Vec<&Arg>, Vec<&Arg>) =
@@ -72,6 +76,7 @@ fn render_section(name: &str, command: &Command) -> String {
     if !specific.is_empty() {
         text += &format!("\n{}", render_options(specific.into_iter()));
     }
+
     if !shared.is_empty() {
         let names: Vec<&str> = shared.iter().filter_map(|arg| arg.get_long()).collect();
         text += &format!(
@@ -79,6 +84,7 @@ fn render_section(name: &str, command: &Command) -> String {
             names.join("`, `--")
         );
     }
+
     if let Some(after_help) = command.get_after_help() {
         text += &format!("\n```text\n{after_help}\n```\n");
     }
@@ -113,6 +119,7 @@ fn spellings_cell(arg: &Arg) -> String {
     let aliases = arg.get_visible_aliases().into_iter().flatten();
     let aliases = aliases.map(|alias| format!("--{alias}"));
     let forms = short.into_iter().chain([arg.to_string()]).chain(aliases);
+
     let forms: Vec<String> = forms
         .map(|form| format!("`{}`", form.replace('|', "\\|")))
         .collect();
@@ -144,6 +151,7 @@ fn meaning_cell(arg: &Arg) -> String {
             .filter_map(|v| Some((v.get_name(), v.get_help()?)));
         sentences.extend(documented.map(|(name, help)| format!("`{name}`: {}", to_sentence(help))));
     }
+
     sentences.extend(
         arg.get_env()
             .map(|name| format!("Variable: `{}`.", name.display())),

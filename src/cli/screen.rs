@@ -40,8 +40,10 @@ pub(super) fn redraw(text: &str) -> Result<(), CommandError> {
     if !is_stdout_terminal() {
         return print(&format!("{text}\n"));
     }
+
     let (columns, lines) = screen_size().unwrap_or((usize::MAX, usize::MAX));
     let text = fit_to_screen(&escape_output(text), columns, lines);
+
     let mut stdout = io::stdout().lock();
     // Move the cursor home, clear the rest of each line, and clear the rest of the screen. Clearing
     // first would flicker.
@@ -61,6 +63,7 @@ pub(super) fn wrap_sentence(sentence: &str, columns: usize) -> String {
             _ if line_width + 1 + length > columns => "\n  ",
             _ => " ",
         };
+
         // After a line break, only the two spaces of the indent precede the word.
         line_width = if separator.len() > 1 {
             2
@@ -69,6 +72,7 @@ pub(super) fn wrap_sentence(sentence: &str, columns: usize) -> String {
         } + length;
         text.extend([separator, word]);
     }
+
     text + "\n"
 }
 
@@ -96,6 +100,7 @@ fn fit_to_screen(text: &str, columns: usize, lines: usize) -> String {
         shown.truncate(kept);
         shown.push(cut(&more));
     }
+
     shown.join("\n") + "\n"
 }
 

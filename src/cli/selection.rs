@@ -56,6 +56,7 @@ impl PartitionFilterArgs {
             let indexes = topic.partitions.keys();
             indexes.map(move |index| TopicPartition::new(name, *index))
         });
+
         let selected = self.select(available.collect()).map_err(|missing| {
             let counts = topics
                 .iter()
@@ -66,6 +67,7 @@ impl PartitionFilterArgs {
             let counts = counts.collect::<Vec<_>>().join(", ");
             CommandError::usage(format!("there is no partition {missing}: {counts}"))
         })?;
+
         for name in topics.keys() {
             if selected.iter().all(|partition| partition.topic != *name) {
                 print_stderr(&format!(
@@ -73,6 +75,7 @@ impl PartitionFilterArgs {
                 ));
             }
         }
+
         Ok(selected)
     }
 
@@ -98,6 +101,7 @@ impl PartitionFilterArgs {
         {
             return Err(missing);
         }
+
         let is_named = |index: i32| self.partitions.iter().any(|named| named.contains(&index));
         available.retain(|candidate| self.partitions.is_empty() || is_named(candidate.partition.0));
         Ok(available)
@@ -151,6 +155,7 @@ mod tests {
             let expected = TopicPartition::new(topic, PartitionIndex(3));
             assert_eq!(parse_topic_partition(text), Ok(expected));
         }
+
         for invalid in ["", "a", "a:", ":3", "-3", "a:-1", "a:x", "a:4294967295"] {
             assert!(parse_topic_partition(invalid).is_err(), "{invalid}");
         }
@@ -168,10 +173,12 @@ mod tests {
                 .map(|candidate| candidate.partition.0)
                 .collect::<Vec<_>>())
         };
+
         assert_eq!(choose(&[]), Ok(vec![0, 1, 2, 3]));
         assert_eq!(choose(&["3", " 0-1", "1"]), Ok(vec![0, 1, 3]));
         assert_eq!(choose(&["0", "7"]), Err(7));
         assert_eq!(choose(&["2-2000000000"]), Err(4));
+
         for invalid in ["", "-1", "3-1", "1-", "x"] {
             assert!(parse_partition_range(invalid).is_err(), "{invalid}");
         }

@@ -66,12 +66,14 @@ impl Drop for ProduceStallReporter {
 async fn report_produce_stalls(client: Client, waiting_since: Arc<Mutex<Option<Instant>>>) {
     let mut ticks = interval(STALL_CHECK_INTERVAL);
     let mut last_report: Option<(Instant, String)> = None;
+
     loop {
         ticks.tick().await;
         let since = *waiting_since.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(since) = since.filter(|since| since.elapsed() >= STALL_THRESHOLD) else {
             continue;
         };
+
         let reason = match client.last_retry_error().since(since) {
             Some(error) => error.to_string(),
             None => "no broker has responded yet".to_owned(),
@@ -93,12 +95,14 @@ async fn report_produce_stalls(client: Client, waiting_since: Arc<Mutex<Option<I
 pub(super) async fn report_stalls(client: Client) {
     let mut may_query_health = true;
     let mut last_report = None;
+
     loop {
         sleep(STALL_THRESHOLD / 2).await;
         // Errors before this point are resolved or will recur: the client retries at least once per
         // second.
         let since = Instant::now();
         sleep(STALL_THRESHOLD / 2).await;
+
         let mut cause = None;
         if may_query_health {
             match fetch_controller_problem(&client).await {
@@ -107,6 +111,7 @@ pub(super) async fn report_stalls(client: Client) {
                 Err(error) => may_query_health = error.is_retriable(),
             }
         }
+
         let cause = cause.or_else(|| Some(client.last_retry_error().since(since)?.to_string()));
         if let Some(reason) = cause.filter(|reason| last_report.as_ref() != Some(reason)) {
             print_stderr(&format!("corelog: still waiting: {reason}"));
@@ -132,6 +137,7 @@ async fn fetch_controller_problem(client: &Client) -> Result<Option<String>, Err
         client.security().clone(),
     )
     .await?;
+
     let mut problems = second_client.health().await?.problems.into_iter();
     let controller_problem =
         problems.find(|finding| [QUORUM_LOST, NO_CONTROLLER].contains(&finding.kind.as_str()));

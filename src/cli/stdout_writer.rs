@@ -20,6 +20,7 @@ impl StdoutWriter {
     pub(super) fn spawn() -> Self {
         let (chunk_sender, chunk_receiver) = channel::<Vec<u8>>();
         let (result_sender, result_receiver) = unbounded_channel();
+
         thread::spawn(move || {
             for chunk in chunk_receiver {
                 let mut stdout = io::stdout().lock();
@@ -28,6 +29,7 @@ impl StdoutWriter {
                 let _ = result_sender.send(outcome);
             }
         });
+
         Self {
             chunks: chunk_sender,
             results: result_receiver,

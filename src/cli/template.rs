@@ -62,6 +62,7 @@ pub(crate) fn parse_template(text: &str) -> Result<RecordTemplate, String> {
             other => literal.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
+
     if !literal.is_empty() {
         parts.push(TemplatePart::Text(literal));
     }
@@ -154,6 +155,7 @@ impl RecordTemplate {
                             "only %t %p %k %v %d %h can be used in an input format".to_owned()
                         );
                     }
+
                     if fields
                         .last()
                         .is_some_and(|(_, delimiter)| delimiter.is_empty())
@@ -164,6 +166,7 @@ impl RecordTemplate {
                 }
             }
         }
+
         match fields.last() {
             None => Err("an input format needs a field, such as %v\\n".to_owned()),
             Some((_, delimiter)) if delimiter.is_empty() => {
@@ -181,6 +184,7 @@ fn write_field(field: RecordField, record: &ConsumedRecord, out: &mut Vec<u8>) {
         Some(bytes) => bytes.len().to_string(),
         None => "-1".to_owned(),
     };
+
     let text = match field {
         RecordField::Key => return out.extend_from_slice(&bytes(&record.key)),
         RecordField::Value => return out.extend_from_slice(&bytes(&record.value)),
@@ -206,6 +210,7 @@ fn write_field(field: RecordField, record: &ConsumedRecord, out: &mut Vec<u8>) {
         RecordField::ProducerId => record.producer_id.0.to_string(),
         RecordField::ProducerEpoch => record.producer_epoch.0.to_string(),
     };
+
     out.extend_from_slice(text.as_bytes());
 }
 
@@ -276,6 +281,7 @@ impl TemplateReader {
             if input.fill_buf()?.is_empty() {
                 return Ok(None);
             }
+
             self.record_line = self.lines_read + 1;
             if let Some(fields) = self.read_fields(input)? {
                 let line = self.record_line;
@@ -299,6 +305,7 @@ impl TemplateReader {
             }
             self.lines_read += u64::from(byte[0] == b'\n');
         }
+
         let mut values = Vec::with_capacity(self.fields.len());
         for index in 0..self.fields.len() {
             let (field, delimiter) = &self.fields[index];
@@ -313,9 +320,11 @@ impl TemplateReader {
                 &delimiters[..]
             };
             let is_line = record_end == b"\n";
+
             let (bytes, matched) = read_to_delimiter(input, delimiters)?;
             let line_count = count_line_ends(&bytes)
                 + matched.map_or(0, |which| count_line_ends(delimiters[which]));
+
             // The record or the input has ended before this field's own delimiter.
             if matched != Some(0) && index + 1 < self.fields.len() {
                 let is_blank = bytes.is_empty() || is_line && bytes.trim_ascii().is_empty();
@@ -323,6 +332,7 @@ impl TemplateReader {
                     self.lines_read += line_count;
                     return Ok(None);
                 }
+
                 let delimiter = String::from_utf8_lossy(delimiter)
                     .escape_debug()
                     .to_string();
@@ -331,9 +341,11 @@ impl TemplateReader {
                     index + 1
                 )));
             }
+
             values.push((*field, Bytes::from(bytes)));
             self.lines_read += line_count;
         }
+
         Ok(Some(values))
     }
 }
@@ -363,6 +375,7 @@ fn read_to_delimiter(
         if !has_more {
             return Ok((bytes, None));
         }
+
         if let Some(index) = delimiters
             .iter()
             .position(|delimiter| bytes.ends_with(delimiter))
@@ -390,6 +403,7 @@ fn read_until_any(
         .iter()
         .position(is_last)
         .map_or(buffer.len(), |position| position + 1);
+
     bytes.extend_from_slice(&buffer[..count]);
     input.consume(count);
     Ok(count)
@@ -402,6 +416,7 @@ mod tests {
     fn read(format: &str, input: &str) -> io::Result<Vec<Vec<String>>> {
         let mut reader = parse_template(format).unwrap().to_reader().unwrap();
         let mut input = input.as_bytes();
+
         let mut records = Vec::new();
         while let Some(record) = reader.read_record(&mut input)? {
             let text = |(_, b): &(RecordField, Bytes)| String::from_utf8(b.to_vec()).unwrap();
@@ -435,11 +450,13 @@ mod tests {
             read("%k:%v\\n", "anna:brot\n\nbernd:milch\n").unwrap(),
             pairs
         );
+
         // The text between two fields may have the text that ends a record.
         assert_eq!(
             read("%k\\n%v\\n", "anna\nbrot\nbernd\nmilch\n").unwrap(),
             pairs
         );
+
         let check = |format: &str, input: &str, line: u64| {
             let mut reader = parse_template(format).unwrap().to_reader().unwrap();
             let mut input = input.as_bytes();
@@ -450,6 +467,7 @@ mod tests {
             assert_eq!(reader.line_number(), line);
             assert!(!input.is_empty(), "the input after the error is not read");
         };
+
         check("%k:%v\\n", "wer;was\nanna:brot\n", 1);
         check("%k:%v\\n", "anna:brot\n\nbernd\nc:d\n", 3);
         check("%k\\t%v\\n", "anna:brot\nbernd:milch\n", 1);

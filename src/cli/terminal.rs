@@ -55,11 +55,13 @@ pub fn format_table(header: &[&str], rows: &[Vec<String>]) -> String {
         .iter()
         .map(|row| row.iter().map(|c| escape_line(c)).collect());
     let lines: Vec<Vec<String>> = [header].into_iter().chain(rows).collect();
+
     let column_width = |column: usize| {
         let cells = lines.iter().filter_map(|line| line.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..lines[0].len()).map(column_width).collect();
+
     let line = |cells: &Vec<String>| {
         let padded = cells.iter().zip(&widths);
         let padded = padded.map(|(cell, width)| format!("{cell:width$}"));

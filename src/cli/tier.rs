@@ -140,6 +140,7 @@ impl InitTierArgs {
     async fn run(self) -> Result<(), CommandError> {
         let location = self.location.location()?;
         self.common.connect().await?.init_tier(&location).await?;
+
         if self.common.is_json() {
             return print_json(&json!({"location": location_to_json(&location)}));
         }
@@ -161,6 +162,7 @@ impl ClaimTierArgs {
                 ..CommandError::usage("nothing was changed")
             });
         }
+
         let count = self.common.connect().await?.claim_tier().await?;
         if self.common.is_json() {
             return print_json(&json!({"deleted_tokens": count}));

@@ -241,6 +241,7 @@ impl RestoreArgs {
             .from
             .iter()
             .map(|key| key.strip_prefix(&prefix).unwrap_or(key));
+
         RestoreOptions {
             new_name: self.new_name.clone(),
             settings: key_value_pairs(&self.configs).collect(),
@@ -284,6 +285,7 @@ pub fn format_restore_advice(location: Option<&BucketLocation>, topics: &BTreeSe
     let Some(location) = location.filter(|_| !topics.is_empty()) else {
         return String::new();
     };
+
     let mut server = format!("--region {}", location.region);
     if let Some(endpoint) = &location.endpoint {
         server += &format!(" --endpoint '{endpoint}'");
@@ -292,6 +294,7 @@ pub fn format_restore_advice(location: Option<&BucketLocation>, topics: &BTreeSe
         BucketAddressing::Path => " --addressing path",
         BucketAddressing::Virtual => " --addressing virtual",
     };
+
     let mut advice = "The bucket may have records that the recovery gives up. Restore them into a new topic before \
         retention deletes them, with the SOURCE of tier.credentials:\n"
         .to_owned();
@@ -340,6 +343,7 @@ fn explain_failure(error: corelog_mirror::Error) -> CommandError {
         }
         _ => return error.into(),
     };
+
     CommandError {
         hint: Some(hint.to_owned()),
         ..error.into()
@@ -366,6 +370,7 @@ mod tests {
             )
             .unwrap();
             assert_eq!(format_restore_advice(Some(&location), &BTreeSet::new()), "");
+
             let advice =
                 format_restore_advice(Some(&location), &["orders"].into()).replace('\'', "");
             let words = advice
@@ -376,6 +381,7 @@ mod tests {
             let matches =
                 RestoreArgs::augment_args(Command::new("restore")).try_get_matches_from(words);
             let arguments = RestoreArgs::from_arg_matches(&matches.unwrap()).unwrap();
+
             assert_eq!(arguments.location.location().unwrap(), location);
             assert_eq!(arguments.topics, ["orders"]);
         }

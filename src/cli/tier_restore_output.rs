@@ -23,6 +23,7 @@ pub(crate) fn format_contents(contents: &PrefixContents) -> String {
             format_time(topic.stored_at),
         ]
     });
+
     let header = [
         "TOPIC",
         "ID",
@@ -68,6 +69,7 @@ pub(crate) fn format_histories(histories: &[HistorySummary]) -> String {
             history.key
         );
     }
+
     text
 }
 
@@ -84,6 +86,7 @@ pub(crate) fn outcome_to_json(
             "last_upload_ms": history.stored_at.0,
         })
     });
+
     json!({
         "topic": plan.new_topic.name,
         "source_topic_id": plan.topic_id.to_string(),
@@ -113,6 +116,7 @@ pub(crate) fn format_partition(restored: &RestoredPartition) -> String {
             format_offsets(&restored.offsets)
         )
     };
+
     text.extend(
         restored
             .gaps

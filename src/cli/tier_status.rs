@@ -50,6 +50,7 @@ impl TierStatusArgs {
                 ..CommandError::refused(format!("there is no tiered topic '{name}'"))
             });
         }
+
         let offline = status.topics.iter().flat_map(|(name, topic)| {
             topic
                 .offline()
@@ -61,6 +62,7 @@ impl TierStatusArgs {
         } else {
             print(&self.format_status(&status))?;
         }
+
         check_none_offline("the status is incomplete", &offline)?;
         let failed = status.failed_nodes.into_iter();
         let failed = Vec::from_iter(failed.map(|(node, error)| (node.to_string(), error)));
@@ -72,6 +74,7 @@ impl TierStatusArgs {
         let Some(location) = &status.location else {
             return "The cluster has no bucket. Start with 'corelog tier init s3://BUCKET/PREFIX'.\n".to_owned();
         };
+
         let endpoint = location.endpoint.as_deref().unwrap_or("Amazon S3");
         let mut fields = vec![
             ("location", location.to_string()),
@@ -80,6 +83,7 @@ impl TierStatusArgs {
         ];
         let unknown = status.unknown_prefixes.iter();
         fields.extend(unknown.map(|prefix| ("unknown folder", prefix.clone())));
+
         let topics = if status.topics.is_empty() {
             "No topic is tiered. Start with 'corelog topic alter TOPIC -s remote.storage.enable=true'.\n".to_owned()
         } else if self.partitions {
@@ -118,6 +122,7 @@ fn nodes_table(status: &TierDescription) -> String {
             node.message.clone(),
         ]
     });
+
     format_table(
         &["NODE", "MODE", "OWNERSHIP", "MESSAGE"],
         &Vec::from_iter(rows),
@@ -156,6 +161,7 @@ fn partitions_table(status: &TierDescription) -> String {
             rows.push(row);
         }
     }
+
     let columns = [
         "TOPIC",
         "PARTITION",
@@ -205,6 +211,7 @@ fn status_to_json(status: &TierDescription, offline: &[String]) -> Value {
         .topics
         .iter()
         .map(|(name, topic)| topic_to_json(name, topic));
+
     json!({
         "location": status.location.as_ref().map(location_to_json),
         "nodes": Value::from_iter(nodes),
@@ -227,6 +234,7 @@ fn topic_to_json(name: &str, topic: &TieredTopicInfo) -> Value {
         });
         with_metrics(object, &partition.metrics)
     });
+
     let object = json!({"topic": name, "message": worst_message(topic), "partitions": Value::from_iter(partitions)});
     with_metrics(object, &topic.total())
 }

@@ -148,6 +148,7 @@ async fn select_partitions(
             partitions.extend(indexes.map(|index| TopicPartition::new(name, index)));
         }
     }
+
     for name in names {
         let indexes = partitions_of(client, name).await?.into_iter();
         partitions.extend(indexes.map(|index| TopicPartition::new(name, index)));
@@ -179,6 +180,7 @@ pub(super) async fn check_partitions(
     let mut running = JoinSet::new();
     let mut outcomes = BTreeMap::new();
     let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+
     loop {
         for (index, partition) in waiting
             .by_ref()

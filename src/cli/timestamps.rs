@@ -54,6 +54,7 @@ impl TimestampCheck {
                 policy
             }
         };
+
         // A negative timestamp stands for none.
         let is_older = |ms: i64| (0..wall_clock_now().0.saturating_sub(ms)).contains(&timestamp.0);
         let warning = match policy {
@@ -68,6 +69,7 @@ impl TimestampCheck {
             ),
             TimestampPolicy::Expires { .. } | TimestampPolicy::NoWarning => return,
         };
+
         print_stderr(&format!("corelog: warning: {warning}"));
         self.topics.insert(topic, TimestampPolicy::NoWarning);
     }
@@ -81,10 +83,12 @@ impl TimestampCheck {
             self.client.describe_configs(&resource),
         );
         let settings = request.await.ok()?.ok()?;
+
         let value = |name: &str| settings.iter().find(|s| s.name == name)?.value.as_deref();
         if value("message.timestamp.type") == Some("LogAppendTime") {
             return Some(TimestampPolicy::LogAppendTime);
         }
+
         let retention_ms = value("retention.ms")?.parse().ok()?;
         let expires = retention_ms >= 0 && value("cleanup.policy")?.contains("delete");
         expires.then_some(TimestampPolicy::Expires { retention_ms })

@@ -45,6 +45,7 @@ impl TopArgs {
             .connect_with(screen::short_timeout_options())
             .await?;
         let status = fetch_status(&client).await?;
+
         if self.common.is_json() {
             return print(&(status.to_json() + "\n"));
         }
@@ -53,6 +54,7 @@ impl TopArgs {
             let rows = self.rows.unwrap_or(DEFAULT_ROWS);
             return print(&format_status(&status, TopLayout { columns, rows }));
         }
+
         run_until_quit(self.refresh_loop(&client, status)).await
     }
 
@@ -71,6 +73,7 @@ impl TopArgs {
                     format!("not known\n  {}\n", escape_line(&message))
                 }
             })?;
+
             tokio::time::sleep(REDRAW_INTERVAL).await;
             result = fetch_status(client).await;
         }

@@ -32,6 +32,7 @@ pub(super) struct TopLayout {
 pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> String {
     let wrap = |sentence: String| wrap_sentence(&escape_line(&sentence), layout.columns);
     let sentences = finding_lines(status, layout.rows.max(SENTENCES_MIN)).into_iter();
+
     let nodes = [
         "NODE",
         "STATE",
@@ -57,6 +58,7 @@ pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> Stri
         "PRINCIPAL",
     ];
     let moves = ["MOVING", "FROM", "TO", "REASON"];
+
     let rows = usize::MAX;
     let unlimited = TopLayout { rows, ..layout };
     let sections: [String; 8] = [
@@ -89,6 +91,7 @@ pub(super) fn format_status(status: &ClusterOverview, layout: TopLayout) -> Stri
         format_throttled_clients(&status.throttled_clients, layout),
         format_top_rows(&moves, &status.moves, layout, status.move_count, move_row),
     ];
+
     let sections: Vec<String> = sections.into_iter().filter(|s| !s.is_empty()).collect();
     sections.join("\n")
 }
@@ -134,9 +137,11 @@ fn summary_lines(status: &ClusterOverview) -> Vec<String> {
         part(status.offline.into(), "offline"),
         part(status.under_replicated.into(), "under-replicated"),
     )];
+
     let written = format_bytes(status.in_bytes_per_second);
     let read = format_bytes(status.out_bytes_per_second);
     lines.push(format!("in {written}/s, out {read}/s"));
+
     if let Some(node) = status.slowest_node {
         let phases = status.phases;
         let phases = [
@@ -152,6 +157,7 @@ fn summary_lines(status: &ClusterOverview) -> Vec<String> {
             format_micros(status.produce.p99_us)
         ));
     }
+
     for produce in &status.slowest_produces {
         let [total, queue, hop, flush, replication] = [
             produce.total_us,
@@ -164,12 +170,14 @@ fn summary_lines(status: &ClusterOverview) -> Vec<String> {
         let node = produce.node;
         lines.push(format!("slowest {total} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}"));
     }
+
     if !status.is_upgrade_finalized && status.nodes.len() > 1 {
         let node = status.answered_by;
         lines.push(format!(
             "these are the metrics of node {node} only, until the upgrade is finalized"
         ));
     }
+
     lines
 }
 
@@ -188,6 +196,7 @@ fn format_finding(finding: &StatusFinding) -> String {
             total => format!("{topic}-{index} and {} more: ", total - 1),
         };
     }
+
     line += &finding.message;
     line.extend(
         finding
@@ -209,6 +218,7 @@ fn format_top_rows<T>(
 ) -> String {
     let mut rows: Vec<Vec<String>> = items.iter().take(layout.rows).map(row).collect();
     shorten_names(header, &mut rows, layout.columns);
+
     match (rows.len(), total.saturating_sub(rows.len())) {
         (0, _) => String::new(),
         (_, 0) => format_table(header, &rows),
@@ -230,6 +240,7 @@ fn shorten_names(header: &[&str], rows: &mut [Vec<String>], columns: usize) {
             .max()
             .unwrap_or(0)
     };
+
     let metrics_width =
         width(header.strip_suffix(&["PRINCIPAL"]).unwrap_or(header)) - width(&header[..1]);
     let name_width = columns.saturating_sub(metrics_width).max(NAME_COLUMNS_MIN);
@@ -256,9 +267,11 @@ fn node_row(node: &NodeOverview, now_ms: i64) -> Vec<String> {
         (true, _) => "up".to_owned(),
     };
     let mut row = vec![node.id.to_string(), state, node.leads.to_string()];
+
     let Some(metrics) = &node.figures else {
         return row;
     };
+
     let time =
         |timing: LatencyPercentiles, us| or_dash((timing.count > 0).then(|| format_micros(us)));
     let busiest = metrics.cores.iter().max_by_key(|core| core.busy_percent);
@@ -269,6 +282,7 @@ fn node_row(node: &NodeOverview, now_ms: i64) -> Vec<String> {
         });
         format!("{} %{}", core.busy_percent, cause.unwrap_or_default())
     });
+
     row.extend([
         format_bytes(metrics.in_bytes_per_second),
         format_bytes(metrics.out_bytes_per_second),
@@ -405,6 +419,7 @@ c                 producer_byte_rate  User:a
         let json = r#"{"hints": [{"message": "h"}], "findings": [{"is_problem": true, "message": "p"}],
             "groups": [{"id": "köln.example.billing.production.v2"}]}"#;
         let status = ClusterOverview::from_json(json.as_bytes()).unwrap();
+
         let columns = 44;
         let rows = 1;
         let shown = format_status(&status, TopLayout { columns, rows });

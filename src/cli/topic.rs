@@ -176,12 +176,14 @@ pub(crate) struct TopicSettingArg {
 pub(crate) fn parse_setting(text: &str) -> Result<TopicSettingArg, String> {
     let (key, value) = text.split_once('=').ok_or("give it as KEY=VALUE")?;
     let key = key.trim();
+
     let unit = SettingUnit::from_setting_name(key);
     let converted = unit.map_or(Ok(None), |unit| parse_with_unit(unit, value))?;
     let reading = unit.zip(converted).map(|(unit, number)| {
         unit.describe_value(value)
             .unwrap_or_else(|| number.to_string())
     });
+
     Ok(TopicSettingArg {
         key: key.to_owned(),
         value: converted.map_or(value.to_owned(), |number| number.to_string()),
@@ -257,6 +259,7 @@ fn print_results(
             }
         }
     }
+
     if common.is_json() {
         print_json(&json!(values))?
     } else {
@@ -275,6 +278,7 @@ async fn check_not_internal(
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let topics = client.metadata(TopicFilter::Named(&names)).await?.topics;
     let is_internal = |topic: &TopicMetadata| topic.internal && topic.error.is_none();
+
     match topics.iter().find(|(_, topic)| is_internal(topic)) {
         None => Ok(()),
         Some((name, _)) => Err(CommandError {
@@ -298,6 +302,7 @@ async fn describe_existing(client: &Client, name: &str) -> TopicChangeReport {
             replication_factor(&topic)
         )
     });
+
     TopicChangeReport {
         line: format!("Topic {name} already exists{shape}: nothing was changed"),
         result: json!({"existed": true}),
@@ -309,6 +314,7 @@ impl CreateTopicsArgs {
     async fn run(self) -> Result<(), CommandError> {
         print_conversion_notes(&self.configs);
         let client = self.common.connect().await?;
+
         let topics: Vec<NewTopic> = self
             .topics
             .names()
@@ -321,6 +327,7 @@ impl CreateTopicsArgs {
             })
             .collect();
         let created = client.create_topics(&topics, self.dry).await?;
+
         let verb = if self.dry { "Could create" } else { "Created" };
         let mut results = Vec::new();
         for (name, result) in created {
@@ -345,6 +352,7 @@ impl CreateTopicsArgs {
             };
             results.push((name, result));
         }
+
         print_results(&self.common, results, "create topic")
     }
 }
@@ -382,6 +390,7 @@ impl ListTopicsArgs {
         } else {
             fetch_topics(&client, &self.topics).await?
         };
+
         let shown = topics
             .iter()
             .filter(|(_, topic)| self.internal || !topic.internal || !lists_all);
@@ -401,6 +410,7 @@ impl AlterTopicsArgs {
     async fn run(self) -> Result<(), CommandError> {
         print_conversion_notes(&self.set);
         let names = self.topics.names();
+
         let to_changes = |settings: &[TopicSettingArg],
                           make: fn(String, String) -> ConfigChange| {
             key_value_pairs(settings)
@@ -416,6 +426,7 @@ impl AlterTopicsArgs {
                 "nothing to change: give --set KEY=VALUE, --delete KEY or --replicas N",
             ));
         }
+
         let client = self.common.connect().await?;
         self.check_deleted_keys(&client, &names).await?;
         let lists = [&self.set, &self.append, &self.subtract]
@@ -425,6 +436,7 @@ impl AlterTopicsArgs {
         if !self.force && keys.any(|key| key == "cleanup.policy") {
             check_not_internal(&client, &names, "another cleanup.policy may delete").await?;
         }
+
         let verb = if self.dry { "Could alter" } else { "Altered" };
         let mut results = Vec::new();
         for name in &names {
@@ -436,15 +448,18 @@ impl AlterTopicsArgs {
             if self.dry && altered.is_ok() {
                 preview_alter(&client, name, &changes).await;
             }
+
             if let (Ok(()), Some(replicas)) = (&altered, self.replicas) {
                 altered = client.set_replication_factor(name, replicas).await;
                 if altered.is_ok() && replicas == 2 {
                     warn_of_two_replicas(&client, name).await;
                 }
             }
+
             let done = altered.map(|()| TopicChangeReport::new(verb, name, json!({})));
             results.push((name.clone(), done));
         }
+
         print_results(&self.common, results, "alter topic")
     }
 
@@ -458,6 +473,7 @@ impl AlterTopicsArgs {
         if self.delete.is_empty() {
             return Ok(());
         }
+
         let mut known_keys = Vec::new();
         for name in names {
             // Ignore errors here: the change itself reports what is wrong with a topic.
@@ -466,10 +482,12 @@ impl AlterTopicsArgs {
                 .await;
             known_keys.extend(configs.into_iter().flatten().map(|config| config.name));
         }
+
         let is_unknown = |key: &&String| !known_keys.is_empty() && !known_keys.contains(key);
         let Some(key) = self.delete.iter().find(is_unknown) else {
             return Ok(());
         };
+
         let hint = match nearest_name(key, known_keys.iter().map(String::as_str)) {
             Some(similar) => format!("did you mean {similar}?"),
             None => "'corelog topic describe NAME' lists them".to_owned(),
@@ -485,6 +503,7 @@ impl AddPartitionsArgs {
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         let topics = fetch_topics(&client, &self.topics.names()).await?;
+
         let verb = if self.dry {
             "Could add partitions to"
         } else {
@@ -499,6 +518,7 @@ impl AddPartitionsArgs {
                 .map(|()| TopicChangeReport::new(verb, name, json!({"partitions": new_count})));
             results.push((name.clone(), done));
         }
+
         print_results(&self.common, results, "add partitions to topic")
     }
 }
@@ -511,6 +531,7 @@ impl DeleteTopicsArgs {
         if !self.force {
             check_not_internal(&client, &names, "deleting it deletes").await?;
         }
+
         let verb = if self.dry { "Would delete" } else { "Deleted" };
         let mut outcomes = Vec::new();
         if self.dry {
@@ -525,6 +546,7 @@ impl DeleteTopicsArgs {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             outcomes = client.delete_topics(&names).await?;
         }
+
         let results = outcomes.into_iter().map(|(name, outcome)| {
             let done = outcome.map(|()| TopicChangeReport::new(verb, &name, json!({})));
             (name, done)

@@ -49,6 +49,7 @@ pub(super) async fn describe_topics(
             Err(error) => failed.push((name.clone(), error)),
         }
     }
+
     if common.is_json() {
         print_json(&json!(values))?
     } else {
@@ -63,6 +64,7 @@ async fn fetch_details(client: &Client, name: &str) -> Result<TopicDetails, Erro
     let topic = topics.into_values().next().unwrap_or_default();
     let resource = ConfigResource::Topic(name.to_owned());
     let configs = client.describe_configs(&resource).await?;
+
     Ok(TopicDetails {
         log_starts: fetch_offsets(client, name, &topic, OffsetSpec::Earliest).await?,
         high_watermarks: fetch_offsets(client, name, &topic, OffsetSpec::Latest).await?,
@@ -85,14 +87,17 @@ async fn fetch_tiered_offsets(
     if !configs.iter().any(enables_tiering) {
         return Ok(None);
     }
+
     let mut uploaded_ends = match fetch_offsets(client, name, topic, OffsetSpec::LatestTiered).await
     {
         Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
         last_uploaded => last_uploaded?,
     };
+
     for offset in uploaded_ends.values_mut() {
         offset.0 = offset.0.saturating_add(1);
     }
+
     Ok(Some(TieredOffsets {
         local_starts: fetch_offsets(client, name, topic, OffsetSpec::EarliestLocal).await?,
         uploaded_ends,
@@ -109,6 +114,7 @@ async fn fetch_offsets(
     let online = topic.partitions.iter().filter(|(_, p)| p.leader.is_some());
     let items = online.map(|(index, _)| (TopicPartition::new(name, *index), spec));
     let request = client.list_offsets(items.collect(), Isolation::Uncommitted);
+
     let mut by_partition = BTreeMap::new();
     for (partition, result) in request.await {
         if let Some(offset) = result?.offset {
@@ -124,6 +130,7 @@ fn format_topic(name: &str, details: &TopicDetails) -> String {
         let value = config.value.clone().unwrap_or_default();
         vec![config.name.clone(), value, config.source.name().to_owned()]
     });
+
     format!(
         "SUMMARY\nname        {name}\nid          {}\npartitions  {}\n{}\nPARTITIONS\n{}\n{}CONFIGS\n{}",
         details.topic.id,
@@ -153,6 +160,7 @@ fn tiered_section(tiered: &TieredOffsets) -> String {
             uploaded_end.map_or("-".to_owned(), |end| end.0.to_string()),
         ]
     });
+
     let header = ["PARTITION", "LOCAL-START-OFFSET", "UPLOADED-END-OFFSET"];
     let table = format_table(&header, &Vec::from_iter(rows));
     format!("TIERED STORAGE\n{table}\n")
@@ -173,6 +181,7 @@ fn partitions_table(
             .get(&index)
             .map_or("-".to_owned(), |o| o.0.to_string())
     };
+
     let rows = topic.partitions.iter().map(|(index, partition)| {
         vec![
             index.0.to_string(),
@@ -186,6 +195,7 @@ fn partitions_table(
             offset_cell(ends, *index),
         ]
     });
+
     let header = [
         "PARTITION",
         "LEADER",
@@ -207,6 +217,7 @@ fn topic_to_json(name: &str, details: &TopicDetails) -> serde_json::Value {
         tiered,
     } = details;
     let ids = |nodes: &[corelog_base::NodeId]| nodes.iter().map(|n| n.0).collect::<Vec<_>>();
+
     let partitions: Vec<_> = topic
         .partitions
         .iter()
@@ -227,10 +238,12 @@ fn topic_to_json(name: &str, details: &TopicDetails) -> serde_json::Value {
             object
         })
         .collect();
+
     let configs: Vec<_> = configs
         .iter()
         .map(|config| json!({"key": config.name, "value": config.value, "source": config.source.name()}))
         .collect();
+
     json!({
         "name": name,
         "id": topic.id.to_string(),

@@ -30,6 +30,7 @@ pub(super) async fn print_topic_list(
             rate.map(|topic| topic.out_bytes_per_second),
         ]
     };
+
     if common.is_json() {
         let values = topics.iter().map(|(name, topic)| {
             let [size, written, read] = metrics(name);
@@ -46,6 +47,7 @@ pub(super) async fn print_topic_list(
         });
         return print_json(&values.collect());
     }
+
     let rows = topics.iter().map(|(name, topic)| {
         let counts =
             [topic.partitions.len(), replication_factor(topic)].map(|count| count.to_string());
@@ -55,6 +57,7 @@ pub(super) async fn print_topic_list(
         };
         [&[(*name).clone()][..], &counts, &metrics(name).map(cell)].concat()
     });
+
     let header = ["NAME", "PARTITIONS", "REPLICAS", "SIZE", "IN/S", "OUT/S"];
     print(&format_table(&header, &rows.collect::<Vec<_>>()))
 }
@@ -74,6 +77,7 @@ async fn fetch_topic_sizes(client: &Client) -> BTreeMap<String, u64> {
         requests
             .spawn(async move { timeout(METRICS_TIMEOUT, client.describe_log_dirs(node)).await });
     }
+
     // Skip the requests that timed out or failed.
     let dirs = requests
         .join_all()

@@ -43,6 +43,7 @@ impl TrimTopicArgs {
         let targets = self
             .offset
             .resolve(&client, &partitions, Isolation::Uncommitted);
+
         let starts = if self.dry {
             let targets = targets.await?;
             let new_starts = targets
@@ -55,6 +56,7 @@ impl TrimTopicArgs {
         } else {
             trim_partitions(&client, targets.await?).await
         };
+
         let mut rows = Vec::new();
         let mut values = Vec::new();
         let mut failed = Vec::new();
@@ -75,6 +77,7 @@ impl TrimTopicArgs {
                 }
             }
         }
+
         if self.common.is_json() {
             print_json(&json!(values))?
         } else {
@@ -106,6 +109,7 @@ fn preview_trim(targets: Vec<ResolvedOffset>) -> Result<TrimResults, CommandErro
     if let Some(outside) = beyond.find_map(ResolvedOffset::out_of_range_message) {
         return Err(CommandError::refused(outside));
     }
+
     let counts = targets
         .iter()
         .map(|target| (target.offset.0 - target.start.0).max(0));
@@ -113,6 +117,7 @@ fn preview_trim(targets: Vec<ResolvedOffset>) -> Result<TrimResults, CommandErro
         "Nothing was changed. Offsets that would be deleted: {}",
         counts.sum::<i64>()
     ));
+
     let start = |target: ResolvedOffset| (target.partition, Ok(target.offset.max(target.start).0));
     Ok(targets.into_iter().map(start).collect())
 }

@@ -131,6 +131,7 @@ async fn find_open_transactions(
         TopicFilter::Named(&names)
     };
     let topics = client.topics_with_leader_wait(filter, LEADERS_WAIT).await?;
+
     let mut open = Vec::new();
     let mut failed = Vec::new();
     let mut partitions = Vec::new();
@@ -144,6 +145,7 @@ async fn find_open_transactions(
             }
         }
     }
+
     for (partition, result) in client.describe_producers(partitions).await {
         match result {
             Ok(producers) => open.extend(producers.into_iter().filter_map(|producer| {
@@ -153,6 +155,7 @@ async fn find_open_transactions(
             Err(error) => failed.push((partition.to_string(), error)),
         }
     }
+
     check_failures(open.len(), &failed, "describe the producers of")?;
     Ok((
         open,
@@ -170,18 +173,21 @@ async fn find_hanging_transactions(
     // not mistaken for hanging.
     let (open, completeness) = find_open_transactions(client, topics).await?;
     let producers: BTreeSet<ProducerId> = open.iter().map(|(_, _, p)| p.producer).collect();
+
     let mut by_producer: BTreeMap<ProducerId, DescribedTransaction> = BTreeMap::new();
     let list = async || client.list_transactions(&[]).await;
     let (listing, listing_completeness) = TRANSACTION_LISTING.fetch(client, list).await?;
     // A transaction that is missing from the list would be mistaken for hanging, and an operator
     // might abort a part of it.
     listing_completeness?;
+
     for listed in listing {
         if producers.contains(&listed.producer) {
             let described = client.describe_transaction(&listed.id).await?;
             by_producer.insert(listed.producer, described);
         }
     }
+
     let is_known = |(partition, _, producer): &OpenTransaction| {
         let transaction = by_producer.get(&producer.producer);
         transaction.is_some_and(|transaction| transaction.partitions.contains(partition))
@@ -203,6 +209,7 @@ async fn find_hanging_transactions(
             }
         }
     }
+
     Ok((hanging, completeness))
 }
 
@@ -230,6 +237,7 @@ impl ListTransactionsArgs {
                 find_hanging_transactions(&client, &self.topics).await?;
             return self.print_hanging(&transactions).and(completeness);
         }
+
         let list = async || client.list_transactions(&self.states).await;
         let (listed, listing_completeness) = TRANSACTION_LISTING.fetch(&client, list).await?;
         self.print(listed)?;
@@ -249,6 +257,7 @@ impl ListTransactionsArgs {
             });
             return print_json(&values.collect());
         }
+
         let rows = listed.into_iter().map(|transaction| {
             let producer = transaction.producer.0;
             let node = transaction.coordinator;
@@ -283,6 +292,7 @@ impl ListTransactionsArgs {
                 });
             return print_json(&values.collect());
         }
+
         let rows = transactions
             .iter()
             .map(|(partition, first_offset, producer)| {
@@ -304,6 +314,7 @@ impl DescribeTransactionsArgs {
     /// Prints the transaction of each id. If one fails, the others are still printed.
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
+
         let mut texts = Vec::new();
         let mut values = Vec::new();
         let mut failed = Vec::new();
@@ -316,6 +327,7 @@ impl DescribeTransactionsArgs {
                 Err(error) => failed.push((id.clone(), error)),
             }
         }
+
         if self.common.is_json() {
             print_json(&json!(values))?
         } else {
@@ -338,6 +350,7 @@ fn format_transaction(id: &str, described: &DescribedTransaction) -> String {
         ("COORDINATOR", described.coordinator.to_string()),
     ];
     let mut text = format_fields(&header);
+
     let rows = described.partitions.iter();
     let rows = rows.map(|p| vec![p.topic.clone(), p.partition.to_string()]);
     let rows: Vec<Vec<String>> = rows.collect();
@@ -355,6 +368,7 @@ fn transaction_to_json(id: &str, described: &DescribedTransaction) -> serde_json
             "partition": partition.partition.0,
         })
     });
+
     json!({
         "id": id,
         "state": described.state,
@@ -378,10 +392,12 @@ impl AbortTransactionsArgs {
                 .await
                 .and(completeness);
         }
+
         let (Some(topic), Some(partition), Some(start)) = (&self.topic, self.partition, self.start)
         else {
             return self.abort_by_id(&client).await;
         };
+
         let (mut transactions, completeness) =
             find_open_transactions(&client, std::slice::from_ref(topic)).await?;
         transactions
@@ -400,6 +416,7 @@ impl AbortTransactionsArgs {
                 ))
             });
         }
+
         self.abort_in_partitions(&client, &transactions).await
     }
 
@@ -418,6 +435,7 @@ impl AbortTransactionsArgs {
                 Err(error) => failed.push((id.clone(), error)),
             }
         }
+
         let verb = if self.dry { "would fence" } else { "fenced" };
         let lines = fenced.iter().map(|(id, state)| {
             format!(
@@ -428,6 +446,7 @@ impl AbortTransactionsArgs {
         let values = fenced
             .iter()
             .map(|(id, state)| json!({"id": id, "state": state}));
+
         if self.common.is_json() {
             print_json(&values.collect())?
         } else {
@@ -455,6 +474,7 @@ impl AbortTransactionsArgs {
                 Err(error) => failed.push((partition.to_string(), error)),
             }
         }
+
         let verb = if self.dry { "would abort" } else { "aborted" };
         let lines = succeeded.iter().map(|(partition, first_offset)| {
             format!("{verb} at offset {first_offset} of {partition}\n")
@@ -462,6 +482,7 @@ impl AbortTransactionsArgs {
         let values = succeeded.iter().map(
             |(partition, first_offset)| json!({"topic": partition.topic, "partition": partition.partition.0, "start": first_offset.0}),
         );
+
         if self.common.is_json() {
             print_json(&values.collect())?
         } else {

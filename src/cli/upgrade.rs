@@ -79,6 +79,7 @@ async fn fetch_versions(
             });
             continue;
         }
+
         let program = client.corelog_version(node).await;
         let program = program.map(|version| version.unwrap_or_else(|| "older".to_owned()));
         nodes.push(NodeVersionInfo {
@@ -91,6 +92,7 @@ async fn fetch_versions(
                 .flatten(),
         });
     }
+
     let features = nodes
         .iter()
         .filter_map(|node| Some((node.node, node.feature.as_ref()?)));
@@ -100,6 +102,7 @@ async fn fetch_versions(
             "no broker of this cluster has a feature level that can be finalized",
         ));
     };
+
     let levels = UpgradeLevels {
         finalized: level.finalized.unwrap_or(0),
         target: *level.supported.end(),
@@ -117,6 +120,7 @@ async fn show_upgrade(common: &CommonArgs) -> Result<(), CommandError> {
         .finalize_feature(levels.newest_node, VERSION_FEATURE, levels.target, true)
         .await;
     let blocker = blocker.err().map(|error| error.to_string());
+
     if common.is_json() {
         let range = |supported: &RangeInclusive<i16>| json!([supported.start(), supported.end()]);
         let rows = nodes.iter().map(|node| {
@@ -133,6 +137,7 @@ async fn show_upgrade(common: &CommonArgs) -> Result<(), CommandError> {
             "nodes": rows.collect::<Vec<_>>(),
         }));
     }
+
     let rows = nodes.iter().map(|node| {
         let supported = node.feature.as_ref().map(|level| &level.supported);
         vec![
@@ -160,6 +165,7 @@ async fn finalize(common: &CommonArgs) -> Result<(), CommandError> {
     client
         .finalize_feature(levels.newest_node, VERSION_FEATURE, levels.target, false)
         .await?;
+
     if common.is_json() {
         return print_json(&json!({ "level": levels.target }));
     }

@@ -119,6 +119,7 @@ impl UserPasswordArgs {
                 "'{name}' has a special meaning in ACLs: choose another name"
             )));
         }
+
         let password = self.read_or_generate()?;
         let client = self.common.connect().await?;
         if client.user(&self.name).await?.is_some() {
@@ -129,6 +130,7 @@ impl UserPasswordArgs {
                 ..CommandError::refused(format!("user '{name}' exists already"))
             });
         }
+
         self.store_and_print(
             &client,
             &password,
@@ -153,6 +155,7 @@ impl UserPasswordArgs {
             .user(&self.name)
             .await?
             .ok_or_else(|| no_such_user(&self.name))?;
+
         let hashes: Vec<ScramHash> = user.credentials.iter().map(|(hash, _)| *hash).collect();
         let headline = format!("Changed the password of user {}", escape_line(&self.name));
         self.store_and_print(&client, &password, &hashes, &headline)
@@ -176,6 +179,7 @@ impl UserPasswordArgs {
         headline: &str,
     ) -> Result<(), CommandError> {
         client.set_password(&self.name, password, hashes).await?;
+
         let generated = self
             .password_file
             .is_none()
@@ -189,6 +193,7 @@ impl UserPasswordArgs {
         );
         let java = settings.to_java();
         let librdkafka = settings.to_librdkafka();
+
         if self.common.is_json() {
             return print_json(&json!({
                 "name": self.name,
@@ -198,6 +203,7 @@ impl UserPasswordArgs {
                 "librdkafka": librdkafka,
             }));
         }
+
         if client.security().tls().is_none() && client.security().login().is_none() {
             print_stderr(
                 "This command used a listener without logins. In the settings below, set bootstrap.servers to a listener with SASL.",
@@ -231,6 +237,7 @@ fn read_password(path: &Path) -> Result<SecretString, CommandError> {
     let invalid = |reason: String| {
         CommandError::usage(format!("the password file {} {reason}", path.display()))
     };
+
     let mut bytes = Vec::new();
     let read = if path == Path::new("-") {
         io::stdin().take(PASSWORD_BYTES_MAX).read_to_end(&mut bytes)
@@ -242,6 +249,7 @@ fn read_password(path: &Path) -> Result<SecretString, CommandError> {
     {
         return Err(invalid("is too long for a password".to_owned()));
     }
+
     let saved = DecodedText::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
     match saved.text.lines().next() {
         None | Some("") => Err(invalid("has an empty first line".to_owned())),
@@ -266,12 +274,14 @@ impl ListUsersArgs {
                 .map(|(hash, _)| mechanism_name(*hash))
                 .collect()
         };
+
         if self.common.is_json() {
             let values = users
                 .iter()
                 .map(|user| json!({ "name": user.name, "mechanisms": mechanisms(user) }));
             return print_json(&values.collect());
         }
+
         let rows = users
             .iter()
             .map(|user| vec![user.name.clone(), mechanisms(user).join(",")]);
@@ -288,13 +298,16 @@ impl DeleteUsersArgs {
         self.names.sort();
         self.names.dedup();
         let client = self.common.connect().await?;
+
         // Delete the current user last: afterwards it could delete no other.
         let current_user = client.security().login().and_then(|login| login.user());
         self.names
             .sort_by_key(|name| Some(name.as_str()) == current_user);
+
         // Fetch the ACLs first, because a user may delete itself. A cluster without an authorizer
         // refuses the request.
         let acls = client.acls().await.unwrap_or_default();
+
         let mut deleted = Vec::new();
         let mut failed = Vec::new();
         for name in &self.names {
@@ -309,6 +322,7 @@ impl DeleteUsersArgs {
                 Err(failure) => failed.push(failure),
             }
         }
+
         self.print_deleted(&deleted)?;
         let combined = failed.into_iter().reduce(|first, next| CommandError {
             message: format!("{}\ncorelog: {}", first.message, next.message),
@@ -341,6 +355,7 @@ impl DeleteUsersArgs {
                 .map(|(name, acl_count)| json!({ "name": name, "acls_left": acl_count, "dry": self.dry }));
             return print_json(&values.collect());
         }
+
         for (name, acl_count) in deleted {
             let argument = format_single_name(name);
             let name = escape_line(name);

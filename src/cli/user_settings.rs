@@ -51,6 +51,7 @@ impl<'a> UserClientSettings<'a> {
             },
             SaslMechanism::Scram(hash)
         );
+
         let file = tls.and_then(|tls| std::path::absolute(tls.trust_file()?).ok());
         let trust = match file {
             None => TrustStoreFile::NotNeeded,
@@ -59,6 +60,7 @@ impl<'a> UserClientSettings<'a> {
                 _ => TrustStoreFile::JavaKeyStore(path),
             },
         };
+
         Self {
             common_lines: shared,
             trust,
@@ -78,6 +80,7 @@ impl<'a> UserClientSettings<'a> {
                 escape_java_property(&path.to_string_lossy())
             )
         };
+
         let trust = match &self.trust {
             TrustStoreFile::NotNeeded => String::new(),
             TrustStoreFile::Pem(path) => location(path) + "ssl.truststore.type=PEM\n",
@@ -85,6 +88,7 @@ impl<'a> UserClientSettings<'a> {
                 location(path) + "# Add ssl.truststore.password, if the store has one.\n"
             }
         };
+
         format!(
             "{}sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"{}\" password=\"{}\";\n{trust}",
@@ -103,6 +107,7 @@ impl<'a> UserClientSettings<'a> {
                 "# Add ssl.ca.location, with the authority's certificate as PEM.\n".to_owned()
             }
         };
+
         let Self {
             common_lines: shared,
             user,
@@ -140,6 +145,7 @@ mod tests {
             user,
             password: "p",
         };
+
         assert!(settings.to_java().is_ascii());
         let jaas = JaasConfig::parse(&parse_properties(&settings.to_java())[0].value).unwrap();
         assert_eq!(jaas.get("username").unwrap().expose_secret(), user);

@@ -55,10 +55,12 @@ fn retired_identifiers(source: &SourceFile) -> Vec<Finding> {
                 }
             }
         }
+
         // Further attributes may stand between the test attribute and the function.
         let is_test_attribute = line.contains("#[test]") || line.contains("#[tokio::test");
         follows_test_attribute = is_test_attribute || (follows_test_attribute && !is_test_name);
     }
+
     findings
 }
 
@@ -70,6 +72,7 @@ fn replacement_for(identifier: &str) -> Option<&'static str> {
             .flat_map(|(words, replacement)| words.split(' ').map(|word| (word, *replacement)))
             .collect()
     });
+
     if RETIRED_NAMES.contains(&identifier) {
         return Some("a name that says what it is, and of what");
     }
@@ -89,6 +92,7 @@ fn snake_case(identifier: &str) -> String {
         follows_lowercase = character.is_ascii_lowercase();
         converted.push(character.to_ascii_lowercase());
     }
+
     converted
 }
 

@@ -63,5 +63,6 @@ fn find_in_product_code(sources: &[SourceFile], words: &[&str], reason: &str) ->
             }
         }
     }
+
     findings
 }

@@ -254,6 +254,7 @@ fn parse_dependencies(text: &str, sections: &[&str]) -> Vec<Dependency> {
             });
         }
     }
+
     dependencies
 }
 
@@ -272,10 +273,12 @@ fn crates_use_only_lower_layers() {
             ));
             continue;
         };
+
         for dependency in &manifest.dependencies {
             let Some(crate_name) = dependency.name.strip_prefix("corelog-") else {
                 continue;
             };
+
             // A crate's tests may use any crate except `node` and `client`, such as the simulator
             // or a higher layer. The binary's tests may use those two as well.
             let is_open_to_tests =
@@ -287,6 +290,7 @@ fn crates_use_only_lower_layers() {
             }
         }
     }
+
     assert_no_findings("crates use only lower layers", findings);
 }
 
@@ -299,14 +303,17 @@ fn versions_and_reasons_are_in_the_root_manifest() {
         .iter()
         .find(|(path, _)| path == "Cargo.toml")
         .expect("the root manifest exists");
+
     for dependency in parse_dependencies(text, &["workspace.dependencies"]) {
         if dependency.name.starts_with("corelog-") {
             continue;
         }
+
         if !dependency.has_reason {
             let message = format!("{} has no reason beside it", dependency.name);
             findings.push(Finding::new(path, dependency.line, message));
         }
+
         let users = manifests.iter().filter(|m| m.crate_name != "features");
         let mut declared = users.flat_map(|m| &m.dependencies);
         if !declared.any(|used| used.name == dependency.name) {
@@ -314,6 +321,7 @@ fn versions_and_reasons_are_in_the_root_manifest() {
             findings.push(Finding::new(path, dependency.line, message));
         }
     }
+
     for (path, text) in &manifest_files {
         for (line, text) in (1..).zip(text.lines()) {
             if path != "Cargo.toml" && text.contains("version = \"") {
@@ -325,6 +333,7 @@ fn versions_and_reasons_are_in_the_root_manifest() {
             }
         }
     }
+
     assert_no_findings("versions and reasons are in the root manifest", findings);
 }
 
@@ -354,12 +363,14 @@ fn every_dependency_is_used() {
                 };
                 is_in_crate && source.code_lines().any(|(_, line)| has_word(line, &name))
             };
+
             if !sources.iter().any(uses_dependency) {
                 let message = format!("{} is not used by the crate's code", dependency.name);
                 findings.push(Finding::new(&manifest.path, dependency.line, message));
             }
         }
     }
+
     assert_no_findings("every dependency is used", findings);
 }
 
@@ -375,6 +386,7 @@ fn all_test_builds_have_the_same_features() {
         .unwrap();
     let depends_on =
         |manifest: &Manifest, name: &str| manifest.dependencies.iter().any(|d| d.name == name);
+
     for manifest in manifests.iter().filter(|m| m.crate_name != "features") {
         let is_covered = ["corelog-features", "corelog-faults"]
             .iter()
@@ -386,6 +398,7 @@ fn all_test_builds_have_the_same_features() {
                 "its tests need corelog-features",
             ));
         }
+
         for dependency in &manifest.dependencies {
             if !dependency.name.starts_with("corelog-") && !depends_on(features, &dependency.name) {
                 let message = format!("add {} to {}", dependency.name, features.path);
@@ -393,6 +406,7 @@ fn all_test_builds_have_the_same_features() {
             }
         }
     }
+
     let files = source::read_files(&["Cargo.toml"]);
     let (_, unified) = files
         .iter()
@@ -409,6 +423,7 @@ fn all_test_builds_have_the_same_features() {
             }
         }
     }
+
     assert_no_findings("all test builds have the same features", findings);
 }
 
@@ -431,11 +446,13 @@ fn planted_bugs_are_never_shipped() {
             }
         }
     }
+
     for (path, text) in source::read_files(&[".toml"]) {
         if text.contains("debug-assertions") {
             findings.push(Finding::new(&path, 0, "sets debug-assertions"));
         }
     }
+
     assert_no_findings("planted bugs are never shipped", findings);
 }
 

@@ -13,6 +13,7 @@ fn async_calls_state_their_cancel_safety() {
             findings.push(Finding::new(&source.path, line, "add `# Cancel safety`"));
         }
     }
+
     assert_no_findings("async calls state their cancel safety", findings);
 }
 
@@ -31,6 +32,7 @@ fn lines_without_cancel_safety(source: &SourceFile) -> Vec<usize> {
             is_stated = false;
         }
     }
+
     line_numbers
 }
 

@@ -90,6 +90,7 @@ pub(crate) fn read_files(suffixes: &[&str]) -> Vec<(String, String)> {
             matching.push((relative, text));
         }
     });
+
     matching.sort();
     assert!(!matching.is_empty(), "no files that end with {suffixes:?}");
     matching
@@ -120,6 +121,7 @@ pub(crate) fn product_files(mut sources: Vec<SourceFile>) -> Vec<SourceFile> {
             }
         }
     }
+
     sources.retain(|s| !s.is_test() && !test_paths.iter().any(|prefix| s.path.starts_with(prefix)));
     sources
 }
@@ -134,6 +136,7 @@ fn visit_files(dir: &Path, visit: &mut impl FnMut(&Path)) {
         if name == "target" || name == ".git" || name == "corelog-data" {
             continue;
         }
+
         if path.is_dir() {
             visit_files(&path, visit)
         } else {
@@ -151,6 +154,7 @@ pub(crate) fn blank_non_code(text: &str) -> String {
         let (length, is_code) = scan_token(rest, out.chars().last());
         let length = length.max(first.len_utf8());
         let (token, after) = rest.split_at(length);
+
         if is_code {
             out.push_str(token);
         } else {
@@ -158,6 +162,7 @@ pub(crate) fn blank_non_code(text: &str) -> String {
         }
         rest = after;
     }
+
     out
 }
 
@@ -167,6 +172,7 @@ pub(crate) fn string_literals(text: &str) -> Vec<(usize, &str)> {
     let mut rest = text;
     let mut line = 1;
     let mut before = None;
+
     while let Some(first) = rest.chars().next() {
         let (length, is_code) = scan_token(rest, before);
         let (token, after) = rest.split_at(length.max(first.len_utf8()));
@@ -174,10 +180,12 @@ pub(crate) fn string_literals(text: &str) -> Vec<(usize, &str)> {
         if !is_code && !['/', '\''].contains(&first) {
             literals.push((line, token));
         }
+
         line += token.matches('\n').count();
         rest = after;
         before = token.chars().last();
     }
+
     literals
 }
 
@@ -193,6 +201,7 @@ fn scan_token(rest: &str, before: Option<char>) -> (usize, bool) {
             false,
         );
     }
+
     // An `r` at the end of an identifier doesn't start a raw string.
     let in_word = before.is_some_and(|c| c.is_alphanumeric() || c == '_');
     if !in_word && let Some(length) = raw_string_bytes(rest) {
@@ -201,6 +210,7 @@ fn scan_token(rest: &str, before: Option<char>) -> (usize, bool) {
     if rest.starts_with('"') {
         return (string_literal_bytes(rest), false);
     }
+
     match char_literal_bytes(rest) {
         Some(length) => (length, false),
         None => (0, true),
@@ -226,6 +236,7 @@ fn raw_string_bytes(rest: &str) -> Option<usize> {
     let after = rest.strip_prefix("br").or_else(|| rest.strip_prefix('r'))?;
     let hashes = after.len() - after.trim_start_matches('#').len();
     let body = after[hashes..].strip_prefix('"')?;
+
     let close = format!("\"{}", "#".repeat(hashes));
     let start = rest.len() - body.len();
     let end = body
@@ -242,6 +253,7 @@ fn char_literal_bytes(rest: &str) -> Option<usize> {
         // The 4 bytes are both quotes, the backslash and the character after it.
         return body[2..].find('\'').map(|position| position + 4);
     }
+
     let first = body.chars().next()?;
     body[first.len_utf8()..]
         .starts_with('\'')
@@ -265,6 +277,7 @@ fn literals_and_comments_are_blanked() {
     let text =
         "let a = \"unsafe \\\" {\"; // todo!()\nlet b: &'a str = r#\"x\"y\"#; '\\''; 'c'; done";
     let code = blank_non_code(text);
+
     assert_eq!(code.lines().count(), 2);
     assert_eq!(code.len(), text.len());
     for gone in ["unsafe", "todo", "x", "c'", "\""] {

@@ -76,11 +76,13 @@ fn no_retired_words_in_users_text() {
             );
         }
     }
+
     for (path, text) in source::read_files(&[".md"]) {
         if path == "README.md" || path.starts_with("docs/") {
             findings.extend(find_retired_phrases(&path, 1, &text));
         }
     }
+
     assert_no_findings("users read the field's words", findings);
 }
 
@@ -106,12 +108,14 @@ fn clap_help_texts(source: &SourceFile) -> Vec<(usize, String)> {
             joined.extend([text, "\n"]);
             continue;
         }
+
         let derives = ["Parser", "Args", "Subcommand", "ValueEnum"];
         in_clap |=
             code.starts_with("#[derive") && derives.iter().any(|name| source::has_word(code, name));
         texts.extend(comment.take().filter(|_| in_clap));
         in_clap &= !code.starts_with('}');
     }
+
     texts
 }
 
@@ -123,6 +127,7 @@ fn find_retired_phrases(path: &str, first_line: usize, text: &str) -> Vec<Findin
         .iter()
         .flat_map(|p| match_pattern(&words, p))
         .collect();
+
     let mut findings = Vec::new();
     for (pattern, replacement) in RETIRED_PHRASES {
         for range in match_pattern(&words, pattern) {
@@ -143,6 +148,7 @@ fn find_retired_phrases(path: &str, first_line: usize, text: &str) -> Vec<Findin
             }
         }
     }
+
     findings.sort_by_key(|finding| finding.line);
     findings
 }
@@ -172,12 +178,14 @@ fn split_words(text: &str) -> Vec<(usize, String)> {
     let mut words = Vec::new();
     let mut line = 0;
     let mut rest = text;
+
     while let Some(first) = rest.chars().next() {
         let word_bytes = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
         let delimited_bytes = |closer: char, is_allowed: &dyn Fn(char) -> bool| {
             let end = rest[1..].find(|c| c == closer || !is_allowed(c))? + 1;
             (end > 1 && rest[end..].starts_with(closer)).then_some(end + 1)
         };
+
         let (length, word) = match first {
             '`' => (
                 delimited_bytes('`', &|c| c != '\n').unwrap_or(1),
@@ -200,12 +208,14 @@ fn split_words(text: &str) -> Vec<(usize, String)> {
             }
             _ => (word_bytes, rest[..word_bytes].to_lowercase()),
         };
+
         if !word.is_empty() {
             words.push((line, word));
         }
         line += rest[..length].matches('\n').count();
         rest = &rest[length..];
     }
+
     words.push((line, ".".to_owned()));
     words
 }
@@ -222,6 +232,7 @@ fn retired_words_are_refused_and_legitimate_uses_pass() {
     ] {
         assert_eq!(find_retired_phrases("a", 1, text).len(), 1, "{text}");
     }
+
     for text in [
         "copy a file",
         "it copies the segments",

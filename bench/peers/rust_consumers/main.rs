@@ -37,6 +37,7 @@ async fn main() -> ClientResult {
     let [_, client, address, topic, records, size] = &arguments[..] else {
         return Err(usage.into());
     };
+
     let mut run = ClientRun {
         address: address.clone(),
         topic: topic.clone(),
@@ -46,6 +47,7 @@ async fn main() -> ClientResult {
         read_count: 0,
         read_sum: 0,
     };
+
     match client.as_str() {
         "fill" => return run.fill_topic().await,
         "native" => run.consume_native().await?,
@@ -53,6 +55,7 @@ async fn main() -> ClientResult {
         "stream" => run.consume_rdkafka_stream().await?,
         _ => return Err(usage.into()),
     }
+
     if run.read_sum != (0..run.records).sum::<u64>() {
         return Err("records are missing, or were read twice".into());
     }
@@ -65,6 +68,7 @@ impl ClientRun {
         let client = Client::builder().bootstrap(&self.address).connect().await?;
         let topic = NewTopic::new().partitions(PARTITIONS);
         client.create_topic(&self.topic, topic).await?;
+
         let producer = client.producer(&self.topic).batch_bytes(BATCH_BYTES);
         let producer = producer.build().await?;
         for number in 0..self.records {
@@ -72,6 +76,7 @@ impl ClientRun {
             value.resize(self.value_bytes, b'x');
             drop(producer.send(Record::new(value)).await?);
         }
+
         producer.close().await;
         if client.counters().records_sent != self.records {
             return Err("not all records were written".into());
@@ -86,6 +91,7 @@ impl ClientRun {
         // `read_committed` is librdkafka's default.
         let group = group.isolation(Isolation::Committed);
         let mut consumer = group.start(Position::Earliest).build().await?;
+
         while self.read_count < self.records {
             self.count_value(consumer.next().await?.value.as_deref())?;
         }
@@ -96,6 +102,7 @@ impl ClientRun {
     fn consume_rdkafka_base(&mut self) -> ClientResult {
         let consumer: BaseConsumer = self.rdkafka_config().create()?;
         consumer.subscribe(&[&self.topic])?;
+
         while self.read_count < self.records {
             if let Some(message) = consumer.poll(Duration::from_secs(1)) {
                 self.count_value(message?.payload())?;
@@ -108,6 +115,7 @@ impl ClientRun {
     async fn consume_rdkafka_stream(&mut self) -> ClientResult {
         let consumer: StreamConsumer = self.rdkafka_config().create()?;
         consumer.subscribe(&[&self.topic])?;
+
         // `recv` would register a new stream for each record.
         let mut stream = consumer.stream();
         while self.read_count < self.records {
