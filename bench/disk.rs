@@ -50,6 +50,7 @@ impl DiskProbe {
         options.read(true).write(true).create_new(true);
         options.custom_flags(O_DIRECT);
         let file = options.open(&path).map_err(io_error())?;
+        // The open file stays usable, and leaves nothing behind however the process ends.
         std::fs::remove_file(&path).map_err(io_error())?;
 
         let buffer = vec![0x5a; BLOCK_BYTES_MAX + ALIGNMENT_BYTES];

@@ -172,6 +172,7 @@ impl RunThreads {
         };
 
         for reader in readers {
+            // Readers decide the end of the run only if nothing produces.
             let alive = (!mode.produces()).then(|| alive.clone());
             threads.spawn_reader(reader, settings, alive)?;
         }

@@ -83,6 +83,7 @@ pub(crate) fn assert_passes_in_three_tries<T: Copy + Send + Sync>(
 ) {
     let first_results: Vec<Result<(), String>> = thread::scope(|scope| {
         let started = cases.iter().map(|case| scope.spawn(|| measurement(*case)));
+        // Collecting starts all threads before the first is joined.
         let started: Vec<_> = started.collect();
         let ended = started.into_iter().map(|handle| handle.join().unwrap());
         ended.collect()

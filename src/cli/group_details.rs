@@ -109,6 +109,7 @@ async fn find_online_partitions(
             Ok(topics) => break topics,
             Err(error) => {
                 let deleted_index = names.iter().position(|name| error.mentions(name));
+                // Any other error ends the lookup.
                 let deleted_index =
                     deleted_index.filter(|_| has_error_code(&error, &["UNKNOWN_TOPIC"]));
                 deleted.push(names.remove(deleted_index.ok_or(error)?));

@@ -94,6 +94,7 @@ async fn fetch_tiered_offsets(
         last_uploaded => last_uploaded?,
     };
 
+    // The broker reports the last uploaded offset, and an end is exclusive.
     for offset in uploaded_ends.values_mut() {
         offset.0 = offset.0.saturating_add(1);
     }
