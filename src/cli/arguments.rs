@@ -4,10 +4,25 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use super::{
-    acl, bench, cluster, common, completions, consume, group, produce, quota, reference, topic,
-    txn, user,
-};
+use crate::acl::command::AclArgs;
+use crate::bench::command::BenchArgs;
+use crate::cluster::command::ClusterArgs;
+use crate::consume::command::ConsumeArgs;
+use crate::generate::command::GenerateArgs;
+use crate::generate::completions::CompletionsArgs;
+use crate::generate::man_pages::ManPagesArgs;
+use crate::generate::reference::render_markdown;
+use crate::group::command::GroupArgs;
+use crate::mirror::command::MirrorArgs;
+use crate::output::print::print;
+use crate::produce::command::ProduceArgs;
+use crate::quota::QuotaArgs;
+use crate::run_command;
+use crate::tier::command::TierArgs;
+use crate::top::command::TopArgs;
+use crate::topic::command::TopicArgs;
+use crate::txn::TxnArgs;
+use crate::user::command::UserArgs;
 
 /// An event broker that flushes to disk before it acknowledges, and speaks Kafka's protocol.
 #[derive(Parser)]
@@ -33,27 +48,27 @@ enum TopLevelCommand<L: LocalCommand> {
     #[command(flatten)]
     Local(L),
     #[command(alias = "topics")]
-    Topic(topic::TopicArgs),
-    Produce(produce::ProduceArgs),
-    Consume(consume::ConsumeArgs),
+    Topic(TopicArgs),
+    Produce(ProduceArgs),
+    Consume(ConsumeArgs),
     #[command(aliases = ["groups", "consumer-groups"])]
-    Group(group::GroupArgs),
+    Group(GroupArgs),
     #[command(alias = "transactions")]
-    Txn(txn::TxnArgs),
-    Cluster(cluster::ClusterArgs),
-    Mirror(super::mirror::MirrorArgs),
-    Tier(super::tier::TierArgs),
-    Top(super::top::TopArgs),
+    Txn(TxnArgs),
+    Cluster(ClusterArgs),
+    Mirror(MirrorArgs),
+    Tier(TierArgs),
+    Top(TopArgs),
     #[command(alias = "users")]
-    User(user::UserArgs),
+    User(UserArgs),
     #[command(alias = "acls")]
-    Acl(acl::AclArgs),
+    Acl(AclArgs),
     #[command(alias = "quotas")]
-    Quota(quota::QuotaArgs),
-    Bench(bench::BenchArgs),
-    Generate(super::generate::GenerateArgs),
-    Completions(completions::CompletionsArgs),
-    ManPages(super::man_pages::ManPagesArgs),
+    Quota(QuotaArgs),
+    Bench(BenchArgs),
+    Generate(GenerateArgs),
+    Completions(CompletionsArgs),
+    ManPages(ManPagesArgs),
     /// Print the help of all commands as Markdown.
     Reference,
     /// Print the version of this program.
@@ -82,12 +97,12 @@ pub fn run<L: LocalCommand>() -> ExitCode {
         TopLevelCommand::Completions(completions) => completions.run(CliArgs::<L>::command()),
         TopLevelCommand::ManPages(pages) => pages.run(CliArgs::<L>::command()),
         TopLevelCommand::Reference => {
-            let page = reference::render_markdown(CliArgs::<L>::command());
-            common::run(async move { common::print(&page) })
+            let page = render_markdown(CliArgs::<L>::command());
+            run_command(async move { print(&page) })
         }
         TopLevelCommand::Version => {
             let version = CliArgs::<L>::command().render_version();
-            common::run(async move { common::print(&version) })
+            run_command(async move { print(&version) })
         }
     }
 }

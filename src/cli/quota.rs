@@ -7,10 +7,14 @@ use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use corelog_client::{QuotaEntity, QuotaValues};
 use serde_json::{Value, json};
 
-use super::common::{CommandError, CommonArgs, format_table, print, print_json, run};
-use super::names::parse_single_name;
-use super::quantity::parse_size;
-use super::terminal::escape_line;
+use crate::connection::flags::CommonArgs;
+use crate::output::error::CommandError;
+use crate::output::print::{print, print_json};
+use crate::output::terminal::{escape_line, format_table};
+use crate::process::runtime::run;
+use crate::user::command::parse_user_name;
+use crate::values::names::parse_single_name;
+use crate::values::quantity::parse_size;
 
 /// The types of quota entities, each with Kafka's name, its JSON key and its table column.
 const ENTITY_TYPES: [(&str, &str, &str); 3] = [
@@ -139,7 +143,7 @@ impl QuotaLimit {
 fn parse_quota_user(text: &str) -> Result<String, String> {
     match text {
         "*" | DEFAULT_ENTITY => Err("use --default-user for all users".to_owned()),
-        _ => super::user::parse_user_name(&parse_single_name(text)?),
+        _ => parse_user_name(&parse_single_name(text)?),
     }
 }
 

@@ -11,15 +11,16 @@ use corelog_client::{
 };
 use serde_json::json;
 
-use super::common::{
-    CommandError, CommonArgs, EXIT_REFUSED, LEADERS_WAIT, check_failures, check_none_offline,
-    format_table, print, print_json, run,
-};
-use super::listing::TRANSACTION_LISTING;
-use super::names::{parse_list_item, parse_literal_name};
-use super::offsets::parse_offset;
-use super::selection::parse_partition_index;
-use super::terminal::{escape_line, format_fields};
+use crate::connection::flags::CommonArgs;
+use crate::connection::listing::TRANSACTION_LISTING;
+use crate::connection::metadata::LEADERS_WAIT;
+use crate::output::error::{CommandError, EXIT_REFUSED, check_failures, check_none_offline};
+use crate::output::print::{print, print_json};
+use crate::output::terminal::{escape_line, format_fields, format_table};
+use crate::process::runtime::run;
+use crate::values::names::{parse_list_item, parse_literal_name};
+use crate::values::offsets::parse_offset;
+use crate::values::selection::parse_partition_index;
 
 /// List, describe and abort transactions.
 #[derive(Args)]

@@ -1,0 +1,4 @@
+//! `corelog bench`: the flags and the output of the benchmarks in `corelog_bench`.
+
+pub(crate) mod command;
+mod load;

@@ -1,0 +1,192 @@
+//! `corelog cluster`: dispatches its subcommands, and implements `cluster info`.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use corelog_base::NodeId;
+use corelog_client::{Client, ClusterHealth, ClusterInfo, ClusterNode, NodeHealth};
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::drain::{DrainArgs, RemoveNodeArgs, UndrainArgs};
+use super::health::HealthArgs;
+use super::log_level::LogLevelArgs;
+use super::may_stop::MayStopArgs;
+use super::moves::MovesArgs;
+use super::recover::RecoverArgs;
+use super::upgrade::UpgradeArgs;
+use crate::connection::flags::CommonArgs;
+use crate::connection::metadata::LEADERS_WAIT;
+use crate::output::error::CommandError;
+use crate::output::print::{print, print_json, print_stderr};
+use crate::output::terminal::format_table;
+use crate::process::runtime::run;
+
+/// Inspect a cluster, and change its members.
+#[derive(Args)]
+pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    command: ClusterCommand,
+}
+
+/// The subcommands of `corelog cluster`.
+#[derive(Subcommand)]
+enum ClusterCommand {
+    /// Show the cluster's id and its brokers; a star marks the active controller. A broker is
+    /// alive, draining, drained, fenced, or lost if it can't be reached.
+    #[command(visible_alias = "status", alias = "describe")]
+    Info(ClusterInfoArgs),
+    Health(HealthArgs),
+    MayStop(MayStopArgs),
+    #[command(visible_alias = "reassignments")]
+    Moves(MovesArgs),
+    Drain(DrainArgs),
+    #[command(visible_alias = "recommission")]
+    Undrain(UndrainArgs),
+    #[command(visible_alias = "decommission")]
+    Remove(RemoveNodeArgs),
+    Recover(RecoverArgs),
+    Upgrade(UpgradeArgs),
+    LogLevel(LogLevelArgs),
+}
+
+/// The arguments of `corelog cluster info`.
+#[derive(Args)]
+struct ClusterInfoArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+impl ClusterArgs {
+    /// Runs the selected `cluster` subcommand, and returns its exit code.
+    pub(crate) fn run(self) -> ExitCode {
+        match self.command {
+            ClusterCommand::Info(info) => run(info.run()),
+            ClusterCommand::Health(health) => health.run(),
+            ClusterCommand::MayStop(may_stop) => run(may_stop.run()),
+            ClusterCommand::Moves(moves) => run(moves.run()),
+            ClusterCommand::Drain(drain) => run(drain.run()),
+            ClusterCommand::Undrain(undrain) => run(undrain.run()),
+            ClusterCommand::Remove(remove) => run(remove.run()),
+            ClusterCommand::Recover(recover) => run(recover.run()),
+            ClusterCommand::Upgrade(upgrade) => run(upgrade.run()),
+            ClusterCommand::LogLevel(level) => run(level.run()),
+        }
+    }
+}
+
+impl ClusterInfoArgs {
+    /// Prints the cluster's id and its brokers.
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let (info, health) = client.describe_health().await?;
+        let controller = find_active_controller(&client, &info).await;
+        let health_of = |id| find_node_health(&health, id);
+        let id = info.cluster_id.clone().unwrap_or_default();
+
+        if self.common.is_json() {
+            let brokers: Vec<_> = info
+                .nodes
+                .iter()
+                .map(|node| {
+                    let broker = &node.broker;
+                    json!({
+                        "id": broker.node.0,
+                        "host": broker.host,
+                        "port": broker.port,
+                        "rack": broker.rack,
+                        "fenced": node.fenced,
+                        "reachable": health_of(broker.node).map(|node| node.is_reachable),
+                        "cores": health_of(broker.node).and_then(|node| node.cores),
+                        "leads": health_of(broker.node).map(|node| node.leader_count),
+                        "copies": health_of(broker.node).map(|node| node.replica_count),
+                        "state": node_state(node, &health),
+                    })
+                })
+                .collect();
+            return print_json(&json!({
+                "cluster_id": id,
+                "controller": controller.map(|node| node.0),
+                "brokers": brokers,
+            }));
+        }
+
+        let rows = info
+            .nodes
+            .iter()
+            .map(|node| broker_row(node, controller, &health));
+        let rows: Vec<Vec<String>> = rows.collect();
+        let brokers = format_table(
+            &[
+                "ID", "HOST", "PORT", "RACK", "STATE", "CORES", "LEADS", "COPIES",
+            ],
+            &rows,
+        );
+        print(&format!("CLUSTER\n{id}\n\nBROKERS\n{brokers}"))
+    }
+}
+
+/// Returns the leader of the controller quorum. Prints a warning if the request for it fails.
+///
+/// The controller in `info` is only a fallback: each broker names itself there, because it forwards
+/// changes to the leader.
+async fn find_active_controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
+    match timeout(LEADERS_WAIT, client.controller_quorum()).await {
+        Ok(Ok(Some(quorum))) => quorum.leader,
+        // With ZooKeeper there is no quorum, and brokers name the real controller.
+        Ok(Ok(None)) => info.controller,
+        Ok(Err(_)) | Err(_) => {
+            print_stderr(
+                "corelog: warning: no active controller is known: see 'corelog cluster health'",
+            );
+            None
+        }
+    }
+}
+
+fn find_node_health(health: &ClusterHealth, id: NodeId) -> Option<&NodeHealth> {
+    health.nodes.iter().find(|node| node.node == id)
+}
+
+/// Returns a broker's state: `alive`, `draining`, `drained`, `fenced` or `lost`.
+fn node_state(node: &ClusterNode, health: &ClusterHealth) -> &'static str {
+    let id = node.broker.node;
+    // An empty list means that the brokers don't report which nodes are active.
+    let is_drained = !health.active_nodes.is_empty() && !health.active_nodes.contains(&id);
+    match find_node_health(health, id) {
+        Some(status) if !status.is_reachable => "lost",
+        _ if node.fenced => "fenced",
+        Some(status) if is_drained && status.replica_count == 0 => "drained",
+        Some(_) if is_drained => "draining",
+        _ => "alive",
+    }
+}
+
+/// Returns the cells of one broker in the table of `cluster info`.
+fn broker_row(
+    node: &ClusterNode,
+    controller: Option<NodeId>,
+    health: &ClusterHealth,
+) -> Vec<String> {
+    let broker = &node.broker;
+    let star = if controller == Some(broker.node) {
+        "*"
+    } else {
+        ""
+    };
+    let state = node_state(node, health);
+    let node_health = find_node_health(health, broker.node);
+    let format_count =
+        |count: Option<u32>| count.map_or_else(String::new, |count| count.to_string());
+
+    vec![
+        format!("{}{star}", broker.node.0),
+        broker.host.clone(),
+        broker.port.to_string(),
+        broker.rack.clone().unwrap_or_default(),
+        state.to_owned(),
+        format_count(node_health.and_then(|node_health| node_health.cores)),
+        format_count(node_health.map(|node_health| node_health.leader_count)),
+        format_count(node_health.map(|node_health| node_health.replica_count)),
+    ]
+}

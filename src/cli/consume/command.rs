@@ -1,0 +1,414 @@
+//! `corelog consume`: prints the records of selected partitions, or those that it gets as a member
+//! of a group.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use corelog_base::Offset;
+use corelog_client::{
+    Assignment, Client, ClientOptions, ConsumedRecord, Consumer, ConsumerOptions, ConsumerStart,
+    Isolation, OffsetResetPolicy, TopicPartition,
+};
+use tokio::time::timeout;
+
+use super::group_consumer::GroupConsumer;
+use crate::connection::flags::CommonArgs;
+use crate::connection::metadata::fetch_topics;
+use crate::output::error::{CommandError, EXIT_PARTIAL, EXIT_REFUSED};
+use crate::output::print::print_stderr;
+use crate::output::stdout_writer::StdoutWriter;
+use crate::output::terminal::OutputDevice;
+use crate::process::runtime::run;
+use crate::process::stop_signals::StopSignals;
+use crate::record_format::json::{COPY_HELP, record_to_json};
+use crate::record_format::template::{RecordTemplate, TEMPLATE_HELP, parse_template};
+use crate::values::offsets::{OFFSET_HELP, OffsetArg, OffsetRangeArg, parse_range};
+use crate::values::selection::{PartitionFilterArgs, TopicNamesArgs};
+
+/// Read records and print them. By default, it begins at the start and runs until it is stopped.
+#[derive(Args)]
+#[command(after_help = format!("{OFFSET_HELP}\n\n{TEMPLATE_HELP}\n\n{COPY_HELP}"))]
+pub(crate) struct ConsumeArgs {
+    #[command(flatten)]
+    topics: TopicNamesArgs,
+    /// Where to begin: start, end, N, +N after the start, -N before the end, @TIME. FROM:TO also
+    /// sets where to end, as in :end, 100:200 or @-2h:@-1h; the record at TO is not read.
+    #[arg(short, long, value_name = "FROM[:TO]", default_value = "start", value_parser = parse_range, allow_hyphen_values = true)]
+    offset: OffsetRangeArg,
+    /// The same as --offset start, as Kafka's console consumer writes it.
+    #[arg(long, hide = true, conflicts_with = "offset")]
+    from_beginning: bool,
+    /// Read as a member of this consumer group, and commit each record once it is printed. In a
+    /// partition without a committed offset, --offset sets where to begin: start or end.
+    #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "exit_at_end"])]
+    group: Option<String>,
+    /// Print only the records with exactly this key. All selected partitions are read, because
+    /// producers differ in how they map keys to partitions.
+    #[arg(short, long, value_name = "KEY", conflicts_with = "group")]
+    key: Option<OsString>,
+    /// Stop after this many records.
+    #[arg(short, long, alias = "max-messages", value_name = "N")]
+    num: Option<u64>,
+    #[command(flatten)]
+    partitions: PartitionFilterArgs,
+    /// How a record is printed. On a terminal, control characters in its fields are escaped.
+    #[arg(short, long = "output-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_template)]
+    f: RecordTemplate,
+    /// Stop at the end offset that each partition has when the command starts.
+    #[arg(short, long)]
+    exit_at_end: bool,
+    /// Leave out the records of open and aborted transactions.
+    #[arg(long)]
+    read_committed: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+    #[arg(skip = OutputDevice::of_stdout())]
+    device: OutputDevice,
+}
+
+/// The size of the chunks in which a group member writes its output. It commits only the records of
+/// chunks that were written.
+const OUTPUT_CHUNK_BYTES: usize = 32 << 10;
+/// How long the write of a chunk may take before the member sends heartbeats during the wait.
+const SLOW_OUTPUT_THRESHOLD: Duration = Duration::from_millis(100);
+/// How long the write of the current chunk may still take after a stop signal.
+const LAST_CHUNK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The outcome of writing one chunk of records to standard output.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum ChunkOutcome {
+    /// The chunk was written, and the command continues.
+    Written,
+    /// A stop signal arrived, and the chunk was still written in time.
+    WrittenAfterStop,
+    /// A stop signal arrived, and the reader of the output did not accept the chunk in time.
+    Abandoned,
+}
+
+impl ConsumeArgs {
+    pub(crate) fn run(mut self) -> ExitCode {
+        if self.from_beginning {
+            self.offset.from = OffsetArg::Start;
+        }
+        run(self.consume())
+    }
+
+    /// Splits the selected partitions into those with a leader and those that are offline, so that
+    /// the latter don't block the others.
+    async fn select_partitions(
+        &self,
+        client: &Client,
+    ) -> Result<(Vec<TopicPartition>, Vec<TopicPartition>), CommandError> {
+        let topics = fetch_topics(client, &self.topics.names()).await?;
+        let has_leader = |candidate: &TopicPartition| {
+            let partition = &topics[&candidate.topic].partitions[&candidate.partition];
+            partition.leader.is_some()
+        };
+        let selected = self.partitions.select_in_topics(&topics)?;
+        Ok(selected.into_iter().partition(has_leader))
+    }
+
+    /// Connects and prints records. If offline partitions were skipped, fails after reading the
+    /// others.
+    async fn consume(self) -> Result<(), CommandError> {
+        let client = self.common.connect_with(ClientOptions::default()).await?;
+        if self.group.is_some() {
+            return self.consume_in_group(client).await;
+        }
+
+        let (partitions, offline) = self.select_partitions(&client).await?;
+        for partition in &offline {
+            print_stderr(&format!("corelog: {partition} is offline: it is not read"));
+        }
+
+        self.consume_partitions(&client, &partitions).await?;
+
+        let code = match (offline.is_empty(), partitions.is_empty()) {
+            (true, _) => return Ok(()),
+            (false, true) => EXIT_REFUSED,
+            (false, false) => EXIT_PARTIAL,
+        };
+        // The offline partitions were reported above.
+        Err(CommandError {
+            code,
+            ..CommandError::usage("")
+        })
+    }
+
+    /// Resolves `--offset` in each partition, and prints the records in that range, without a
+    /// group.
+    async fn consume_partitions(
+        &self,
+        client: &Client,
+        partitions: &[TopicPartition],
+    ) -> Result<(), CommandError> {
+        let starts = self
+            .offset
+            .from
+            .resolve(client, partitions, self.isolation())
+            .await?;
+        let to = match (self.offset.to, self.exit_at_end) {
+            (Some(to), _) => Some(to),
+            (None, true) => Some(OffsetArg::End),
+            (None, false) => None,
+        };
+
+        let mut ends: Option<BTreeMap<TopicPartition, Offset>> = None;
+        if let Some(to) = to {
+            let resolved = to.resolve(client, partitions, self.isolation()).await?;
+            ends = Some(
+                resolved
+                    .into_iter()
+                    .map(|to| (to.partition, to.offset))
+                    .collect(),
+            );
+        }
+
+        let mut assignments = Vec::new();
+        for from in starts {
+            let outside = from.out_of_range_message();
+            let partition = from.partition;
+            let offset = from.offset;
+
+            // Skip a partition whose range is empty.
+            if let Some(ends) = &mut ends
+                && ends.get(&partition).is_none_or(|end| offset >= *end)
+            {
+                if let Some(outside) = outside {
+                    print_stderr(&format!("corelog: warning: {outside}"));
+                }
+                ends.remove(&partition);
+                continue;
+            }
+
+            let start = ConsumerStart::Offset(offset);
+            assignments.push(Assignment { partition, start });
+        }
+
+        if assignments.is_empty() || self.num == Some(0) {
+            return Ok(());
+        }
+
+        let consumer = Consumer::assign(client, self.consumer_options(), assignments).await?;
+        self.print_records(consumer, ends).await
+    }
+
+    fn isolation(&self) -> Isolation {
+        if self.read_committed {
+            Isolation::Committed
+        } else {
+            Isolation::Uncommitted
+        }
+    }
+
+    fn consumer_options(&self) -> ConsumerOptions {
+        ConsumerOptions {
+            isolation: self.isolation(),
+            ..ConsumerOptions::default()
+        }
+    }
+
+    /// Joins the group, prints records until it is stopped, and then commits and leaves.
+    async fn consume_in_group(&self, client: Client) -> Result<(), CommandError> {
+        let (default_start, out_of_range) = match (self.offset.from, self.offset.to) {
+            (OffsetArg::Start, None) => (ConsumerStart::Earliest, OffsetResetPolicy::Earliest),
+            (OffsetArg::End, None) => (ConsumerStart::Latest, OffsetResetPolicy::Latest),
+            _ => {
+                return Err(CommandError::usage(
+                    "with --group, --offset must be start or end",
+                ));
+            }
+        };
+
+        let group = self.group.clone().unwrap_or_default();
+        let topics = self.topics.names();
+        let options = ConsumerOptions {
+            // Retention may have deleted what the group would read next.
+            out_of_range,
+            ..self.consumer_options()
+        };
+        let mut member = GroupConsumer::new(client, group, topics, options, default_start);
+
+        // Signals are not caught yet: there is nothing to clean up before the member joins.
+        member.load_topic_ids().await?;
+
+        let mut stop = StopSignals::listen()?;
+        let read_result = self.print_group_records(&mut member, &mut stop).await;
+
+        // Commit and leave on every path. Otherwise the next member waits for this one's session to
+        // time out.
+        let leave_result = tokio::select! {
+            leave_result = member.leave() => leave_result,
+            _ = stop.recv() => Err(CommandError::refused(
+                "stopped before leaving the group: the last records may be read again",
+            )),
+        };
+        read_result.and(leave_result)
+    }
+
+    /// Prints the member's records until a stop signal arrives or `--num` is reached.
+    async fn print_group_records(
+        &self,
+        member: &mut GroupConsumer,
+        stop: &mut StopSignals,
+    ) -> Result<(), CommandError> {
+        let mut output = StdoutWriter::spawn();
+        let mut remaining = self.num.unwrap_or(u64::MAX);
+        while remaining > 0 {
+            let records = tokio::select! {
+                records = member.poll() => records?,
+                _ = stop.recv() => break,
+            };
+
+            let limit = usize::try_from(remaining).unwrap_or(usize::MAX);
+            let mut rest = &records[..records.len().min(limit)];
+            // A partition that is reassigned while the output is slow is read again, perhaps by
+            // another member.
+            while rest
+                .first()
+                .is_some_and(|next| member.may_process(&next.partition))
+            {
+                let (chunk, later) = rest.split_at(self.submit_chunk(rest, &output));
+                let outcome = wait_for_chunk(&mut output, member, stop).await?;
+                if outcome == ChunkOutcome::Abandoned {
+                    return Ok(());
+                }
+
+                // Mark records only after they are written: the reader of the output may have
+                // exited.
+                chunk
+                    .iter()
+                    .for_each(|record| member.mark_processed(record));
+                if outcome == ChunkOutcome::WrittenAfterStop {
+                    return Ok(());
+                }
+
+                remaining -= chunk.len() as u64;
+                rest = later;
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Formats the first records into one chunk, and submits it to `output`. Returns their number,
+    /// which is at least one.
+    fn submit_chunk(&self, records: &[ConsumedRecord], output: &StdoutWriter) -> usize {
+        let mut chunk = Vec::new();
+        let mut count = 0;
+        for record in records {
+            self.format_record(record, &mut chunk);
+            count += 1;
+            if chunk.len() >= OUTPUT_CHUNK_BYTES {
+                break;
+            }
+        }
+
+        output.submit(chunk);
+        count
+    }
+
+    /// Prints records until `--num` is reached, or each partition has reached its exclusive end
+    /// offset in `ends`.
+    async fn print_records(
+        &self,
+        mut consumer: Consumer,
+        mut ends: Option<BTreeMap<TopicPartition, Offset>>,
+    ) -> Result<(), CommandError> {
+        let mut remaining = self.num.unwrap_or(u64::MAX);
+        let mut buffer = Vec::new();
+        loop {
+            let records = consumer.poll().await?;
+            for record in records
+                .iter()
+                .filter(|record| self.matches_key_filter(record))
+            {
+                let end = ends.as_ref().and_then(|e| e.get(&*record.partition));
+                if ends.is_some() && end.is_none_or(|end| record.offset >= *end) {
+                    continue;
+                }
+
+                self.format_record(record, &mut buffer);
+                remaining -= 1;
+                if remaining == 0 {
+                    break;
+                }
+            }
+
+            let mut stdout = io::stdout().lock();
+            stdout.write_all(&buffer)?;
+            stdout.flush()?;
+            buffer.clear();
+
+            if let Some(ends) = &mut ends {
+                // Control records and gaps move the position without a record.
+                let reached = |p: &TopicPartition, end: &Offset| {
+                    consumer
+                        .position(p)
+                        .is_some_and(|position| position >= *end)
+                };
+                let finished: Vec<TopicPartition> = ends
+                    .iter()
+                    .filter(|(p, end)| reached(p, end))
+                    .map(|(p, _)| p.clone())
+                    .collect();
+                for partition in finished {
+                    ends.remove(&partition);
+                    consumer.unassign(&partition);
+                }
+            }
+
+            if remaining == 0 || ends.as_ref().is_some_and(BTreeMap::is_empty) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns whether the record has the key of `--key`. True without that flag.
+    fn matches_key_filter(&self, record: &ConsumedRecord) -> bool {
+        let wanted = self.key.as_deref().map(OsStrExt::as_bytes);
+        wanted.is_none() || wanted == record.key.as_deref()
+    }
+
+    /// Appends the record to `out`, as a line of JSON or by the output template.
+    fn format_record(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+        if self.common.is_json() {
+            let start = out.len();
+            out.extend_from_slice(record_to_json(record).to_string().as_bytes());
+            self.device.escape_from(out, start);
+            out.push(b'\n');
+        } else {
+            self.f.render(record, self.device, out);
+        }
+    }
+}
+
+/// Waits until the submitted chunk is written, and keeps the member in its group meanwhile. After a
+/// stop signal, waits at most [`LAST_CHUNK_TIMEOUT`].
+async fn wait_for_chunk(
+    output: &mut StdoutWriter,
+    member: &mut GroupConsumer,
+    stop: &mut StopSignals,
+) -> Result<ChunkOutcome, CommandError> {
+    // The write usually completes at once. This first wait avoids starting and cancelling a
+    // heartbeat for each chunk.
+    if let Ok(written) = timeout(SLOW_OUTPUT_THRESHOLD, output.wait_written()).await {
+        return Ok(written.map(|()| ChunkOutcome::Written)?);
+    }
+
+    tokio::select! {
+        written = output.wait_written() => return Ok(written.map(|()| ChunkOutcome::Written)?),
+        failed = member.keep_alive() => match failed? {},
+        _ = stop.recv() => {}
+    }
+
+    match timeout(LAST_CHUNK_TIMEOUT, output.wait_written()).await {
+        Ok(written) => Ok(written.map(|()| ChunkOutcome::WrittenAfterStop)?),
+        Err(_) => Ok(ChunkOutcome::Abandoned),
+    }
+}

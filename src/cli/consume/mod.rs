@@ -1,0 +1,4 @@
+//! `corelog consume`: prints records, alone or as a member of a group.
+
+pub(crate) mod command;
+mod group_consumer;

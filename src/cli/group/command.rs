@@ -1,0 +1,397 @@
+//! `corelog group`: dispatches its subcommands, and implements all but `describe`.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use corelog_base::Offset;
+use corelog_client::{Client, Error, Isolation, ListedGroup, TopicPartition};
+use serde_json::json;
+
+use super::details::{DescribeGroupsArgs, display_or_dash, no_such_group};
+use super::lags::fetch_group_lags;
+use crate::connection::flags::CommonArgs;
+use crate::connection::listing::GROUP_LISTING;
+use crate::connection::metadata::fetch_topics;
+use crate::output::error::{CommandError, check_failures, has_error_code};
+use crate::output::print::{print, print_json, print_stderr};
+use crate::output::terminal::{escape_line, format_table, pluralize};
+use crate::process::runtime::run;
+use crate::values::names::{parse_list_item, parse_literal_name};
+use crate::values::offsets::{OFFSET_HELP, OffsetArg, ResolvedOffset, parse_offset_arg};
+use crate::values::selection::PartitionFilterArgs;
+
+/// List, describe and delete consumer groups, and reset their offsets.
+#[derive(Args)]
+pub(crate) struct GroupArgs {
+    #[command(subcommand)]
+    command: GroupCommand,
+}
+
+/// The subcommands of `corelog group`.
+#[derive(Subcommand)]
+enum GroupCommand {
+    /// List groups, with their lag in records.
+    #[command(visible_alias = "ls")]
+    List(ListGroupsArgs),
+    /// Show a group's members, its committed offsets and its lag.
+    #[command(visible_alias = "info")]
+    Describe(DescribeGroupsArgs),
+    /// Reset a group's offsets; it must have no members.
+    #[command(alias = "reset-offsets")]
+    Seek(SeekGroupArgs),
+    /// Delete some of a group's offsets.
+    #[command(alias = "delete-offsets")]
+    OffsetDelete(DeleteOffsetsArgs),
+    /// Delete groups without members, with all their offsets.
+    #[command(visible_alias = "rm")]
+    Delete(DeleteGroupsArgs),
+}
+
+/// The arguments of `corelog group list`.
+#[derive(Args)]
+struct ListGroupsArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// The arguments of `corelog group seek`.
+#[derive(Args)]
+#[command(after_help = OFFSET_HELP)]
+struct SeekGroupArgs {
+    /// The group id.
+    #[arg(value_name = "GROUP", value_parser = parse_literal_name)]
+    group: String,
+    /// The new offset: start, end, N, +N after the start, -N before the end, @TIME.
+    #[arg(long, value_name = "OFFSET", value_parser = parse_offset_arg, allow_hyphen_values = true)]
+    to: OffsetArg,
+    /// Only these topics. Default: all topics in which the group has committed offsets.
+    #[arg(
+        short,
+        long,
+        alias = "topic",
+        value_delimiter = ',',
+        value_name = "TOPIC",
+        value_parser = parse_list_item
+    )]
+    topics: Vec<String>,
+    #[command(flatten)]
+    partitions: PartitionFilterArgs,
+    /// Only show the new offsets.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// The arguments of `corelog group offset-delete`.
+#[derive(Args)]
+struct DeleteOffsetsArgs {
+    /// The group id.
+    #[arg(value_name = "GROUP", value_parser = parse_literal_name)]
+    group: String,
+    /// The topics whose offsets are deleted.
+    #[arg(
+        short,
+        long,
+        alias = "topic",
+        required = true,
+        value_delimiter = ',',
+        value_name = "TOPIC",
+        value_parser = parse_list_item
+    )]
+    topics: Vec<String>,
+    #[command(flatten)]
+    partitions: PartitionFilterArgs,
+    /// Only show which offsets would be deleted.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// The arguments of `corelog group delete`.
+#[derive(Args)]
+struct DeleteGroupsArgs {
+    /// The group ids.
+    #[arg(required = true, value_name = "GROUP", value_parser = parse_literal_name)]
+    groups: Vec<String>,
+    /// Only show which groups would be deleted.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+impl GroupArgs {
+    /// Runs the selected `group` subcommand, and returns its exit code.
+    pub(crate) fn run(self) -> ExitCode {
+        match self.command {
+            GroupCommand::List(list) => run(list.run()),
+            GroupCommand::Describe(describe) => run(describe.run()),
+            GroupCommand::Seek(seek) => run(seek.run()),
+            GroupCommand::OffsetDelete(delete) => run(delete.run()),
+            GroupCommand::Delete(delete) => run(delete.run()),
+        }
+    }
+}
+
+impl ListGroupsArgs {
+    /// Prints the groups with their lag. Fails afterwards if the list may be incomplete.
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let list = async || client.list_reachable_groups().await;
+        let ((groups, failed), completeness) = GROUP_LISTING.fetch(&client, list).await?;
+        let lags = fetch_group_lags(&client, &groups).await;
+        self.print(groups, &lags)?;
+
+        let responded_count = client
+            .cached_metadata()
+            .brokers
+            .len()
+            .saturating_sub(failed.len());
+        let failed = failed.into_iter().map(|(broker, error)| {
+            let name = format!("broker {} at {}", broker.node, broker.address());
+            (name, error)
+        });
+        check_failures(
+            responded_count,
+            &failed.collect::<Vec<_>>(),
+            "list the groups of",
+        )?;
+        completeness
+    }
+
+    /// Prints the groups as a table or as JSON. `lags` has the known lags by group id.
+    fn print(
+        &self,
+        groups: Vec<ListedGroup>,
+        lags: &BTreeMap<String, u64>,
+    ) -> Result<(), CommandError> {
+        if self.common.is_json() {
+            let groups = groups.iter().map(|group| {
+                json!({
+                    "group": group.id,
+                    "type": group.kind,
+                    "protocol_type": group.protocol_type,
+                    "state": group.state,
+                    "coordinator": group.coordinator.0,
+                    "lag": lags.get(&group.id),
+                })
+            });
+            return print_json(&groups.collect());
+        }
+
+        let rows = groups.into_iter().map(|group| {
+            let coordinator = group.coordinator.to_string();
+            let lag = display_or_dash(lags.get(&group.id));
+            vec![group.id, group.kind, group.state, coordinator, lag]
+        });
+        let rows: Vec<Vec<String>> = rows.collect();
+        print(&format_table(
+            &["GROUP", "TYPE", "STATE", "COORDINATOR", "LAG"],
+            &rows,
+        ))
+    }
+}
+
+impl SeekGroupArgs {
+    /// Commits the new offsets, and prints each partition's offset before and after.
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let committed = client.committed_offsets(&self.group).await?;
+
+        let partitions = self.select_partitions(&client, &committed).await?;
+        let resolved = self
+            .to
+            .resolve(&client, &partitions, Isolation::Uncommitted)
+            .await?;
+        let targets: Vec<(TopicPartition, Offset)> =
+            resolved.into_iter().map(clamp_to_log).collect();
+
+        let results = if self.dry {
+            targets.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
+        } else {
+            let request = client.commit_offsets(&self.group, None, targets.clone());
+            request.await.map_err(|error| self.commit_error(&error))?
+        };
+
+        let new_offsets: BTreeMap<TopicPartition, Offset> = targets.into_iter().collect();
+        let mut rows = Vec::new();
+        let mut values = Vec::new();
+        let mut failed = Vec::new();
+        for (partition, outcome) in results {
+            if let Err(error) = outcome {
+                failed.push((partition.to_string(), error));
+                continue;
+            }
+
+            let before = committed.get(&partition);
+            let after = new_offsets.get(&partition);
+            rows.push(vec![
+                partition.topic.clone(),
+                partition.partition.to_string(),
+                display_or_dash(before),
+                display_or_dash(after),
+            ]);
+            values.push(json!({
+                "topic": partition.topic,
+                "partition": partition.partition.0,
+                "before": before.map(|o| o.0),
+                "after": after.map(|o| o.0),
+            }));
+        }
+
+        if let [(_, error), ..] = failed.as_slice()
+            && rows.is_empty()
+        {
+            return Err(self.commit_error(error));
+        }
+
+        if self.common.is_json() {
+            print_json(&json!(values))?
+        } else {
+            print(&format_table(
+                &["TOPIC", "PARTITION", "BEFORE", "AFTER"],
+                &rows,
+            ))?
+        }
+        check_failures(rows.len(), &failed, "reset the offset of")
+    }
+
+    /// Returns the partitions to reset: the selected ones of `--topics`, or else of the committed
+    /// offsets.
+    async fn select_partitions(
+        &self,
+        client: &Client,
+        committed: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Vec<TopicPartition>, CommandError> {
+        if !self.topics.is_empty() {
+            return self
+                .partitions
+                .select_in_topics(&fetch_topics(client, &self.topics).await?);
+        }
+
+        let missing = match self.partitions.select(committed.keys().cloned().collect()) {
+            Ok(selected) if !selected.is_empty() => return Ok(selected),
+            Ok(_) => "no offsets".to_owned(),
+            Err(index) => format!("no offset for partition {index}"),
+        };
+
+        let group = escape_line(&self.group);
+        Err(CommandError::usage(format!(
+            "group {group} has {missing}: name topics with --topics"
+        )))
+    }
+
+    /// Converts the error of a refused commit, with a hint if the group still has members.
+    fn commit_error(&self, error: &Error) -> CommandError {
+        let failure = CommandError::from_client_error(error);
+        let has_members = has_error_code(error, &["UNKNOWN_MEMBER_ID"]);
+        CommandError {
+            hint: if has_members {
+                Some(format!(
+                    "Group {} has members: stop them first; 'corelog group describe {0}' shows them.",
+                    escape_line(&self.group)
+                ))
+            } else {
+                failure.hint
+            },
+            ..failure
+        }
+    }
+}
+
+impl DeleteOffsetsArgs {
+    /// Deletes the offsets of the selected partitions, and prints how many there were.
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let topics = fetch_topics(&client, &self.topics).await?;
+        let partitions = self.partitions.select_in_topics(&topics)?;
+        let committed = client.committed_offsets(&self.group).await?;
+
+        let results = if self.dry {
+            partitions.into_iter().map(|p| (p, Ok(()))).collect()
+        } else {
+            client.delete_offsets(&self.group, partitions).await?
+        };
+
+        let mut succeeded = Vec::new();
+        let mut failed = Vec::new();
+        let mut deleted_count = 0;
+        for (partition, outcome) in results {
+            deleted_count += usize::from(outcome.is_ok() && committed.contains_key(&partition));
+            match outcome {
+                Ok(()) => succeeded.push(partition.to_string()),
+                Err(error) => failed.push((partition.to_string(), error)),
+            }
+        }
+
+        let verb = if self.dry { "Would delete" } else { "Deleted" };
+        if self.common.is_json() {
+            print_json(&json!(succeeded))?
+        } else {
+            print(&format!(
+                "{verb} {}\n",
+                pluralize(deleted_count, "committed offset")
+            ))?
+        }
+        check_failures(succeeded.len(), &failed, "delete the offset of")
+    }
+}
+
+impl DeleteGroupsArgs {
+    /// Deletes each group, or with `--dry` checks that it could be deleted.
+    async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+
+        let mut succeeded = Vec::new();
+        let mut failed = Vec::new();
+        for group in &self.groups {
+            let result = if self.dry {
+                Ok(check_deletable(&client, group).await?)
+            } else {
+                client.delete_group(group).await
+            };
+            match result {
+                Ok(()) => succeeded.push(group),
+                Err(error) => failed.push((group.clone(), error)),
+            }
+        }
+
+        let verb = if self.dry { "Would delete" } else { "Deleted" };
+        if self.common.is_json() {
+            print_json(&json!(succeeded))?
+        } else {
+            let lines = succeeded
+                .iter()
+                .map(|group| format!("{verb} {}\n", escape_line(group)));
+            print(&lines.collect::<String>())?;
+        }
+        check_failures(succeeded.len(), &failed, "delete group")
+    }
+}
+
+/// Moves an offset outside the log to the nearer end, as Kafka's tool does, and prints a warning.
+fn clamp_to_log(resolved: ResolvedOffset) -> (TopicPartition, Offset) {
+    let offset = resolved.offset.min(resolved.end).max(resolved.start);
+    if let Some(outside) = resolved.out_of_range_message() {
+        print_stderr(&format!("corelog: warning: {outside}: using {offset}"));
+    }
+    (resolved.partition, offset)
+}
+
+/// Fails unless the group exists and has no members. The protocol has no request that only checks a
+/// deletion.
+async fn check_deletable(client: &Client, group: &str) -> Result<(), CommandError> {
+    let described = client.describe_group(group).await?;
+    match described.members.len() {
+        _ if described.state == "Dead" => Err(no_such_group(&[group])),
+        0 => Ok(()),
+        count => Err(CommandError::refused(format!(
+            "group {} has {}: only a group without members can be deleted",
+            escape_line(group),
+            pluralize(count, "member")
+        ))),
+    }
+}

@@ -1,0 +1,261 @@
+//! A record as one line of JSON: `consume --format json` prints it, and `produce -f json` reads it.
+//!
+//! | field | |
+//! |---|---|
+//! | `topic`, `partition`, `offset` | where the record was read |
+//! | `timestamp` | in milliseconds since 1970 |
+//! | `key`, `value` | text, or null |
+//! | `key_hex`, `value_hex` | replace `key` and `value` for bytes that are not UTF-8 |
+//! | `headers` | an ordered list of objects with a key and a value as above; left out if empty |
+
+use std::io::{self, BufRead, Read};
+
+use bytes::Bytes;
+use corelog_base::{BYTE_ORDER_MARK, PartitionIndex, TimestampMs};
+use corelog_client::ConsumedRecord;
+use serde_json::{Map, Value, json};
+
+/// The example of copying a topic, in the help of `produce` and `consume`.
+pub(crate) const COPY_HELP: &str = "\
+Copy a topic with its partitions, keys, tombstones, headers, timestamps and binary data:
+  corelog consume FROM -e --read-committed --format json | corelog produce TO -f json -q";
+
+/// The maximum length of an input line. The producer accepts records of up to 32 MiB, and JSON
+/// needs up to six characters per byte.
+const LINE_BYTES_MAX: u64 = 256 << 20;
+
+type JsonObject = Map<String, Value>;
+
+/// Converts a record into the object that `consume --format json` prints.
+pub(crate) fn record_to_json(record: &ConsumedRecord) -> Value {
+    let mut object = JsonObject::new();
+    object.insert("topic".to_owned(), json!(record.partition.topic));
+    object.insert("partition".to_owned(), json!(record.partition.partition.0));
+    object.insert("offset".to_owned(), json!(record.offset.0));
+    object.insert("timestamp".to_owned(), json!(record.timestamp.0));
+    insert_bytes(&mut object, "key", record.key.as_ref());
+    insert_bytes(&mut object, "value", record.value.as_ref());
+
+    if !record.headers.is_empty() {
+        let headers = record.headers.iter().map(|(key, value)| {
+            let mut header = JsonObject::new();
+            insert_bytes(&mut header, "key", Some(key));
+            insert_bytes(&mut header, "value", value.as_ref());
+            Value::Object(header)
+        });
+        object.insert("headers".to_owned(), headers.collect());
+    }
+
+    Value::Object(object)
+}
+
+/// Whether this line looks like one that [`record_to_json`] has printed.
+pub(crate) fn looks_like_consume_output(line: &[u8]) -> bool {
+    let record = parse_record(line, 1);
+    record.is_ok_and(|r| r.topic.is_some() && r.partition.is_some() && r.timestamp.is_some())
+}
+
+/// A record that was parsed from one line of JSON. Only the value is required.
+#[derive(PartialEq, Eq, Default, Debug)]
+pub(crate) struct JsonRecord {
+    /// The line number in the input, from 1.
+    pub(crate) line: u64,
+    pub(crate) topic: Option<String>,
+    pub(crate) partition: Option<PartitionIndex>,
+    pub(crate) timestamp: Option<TimestampMs>,
+    pub(crate) key: Option<Bytes>,
+    /// The value, or `None` for a tombstone.
+    pub(crate) value: Option<Bytes>,
+    pub(crate) headers: Vec<(Bytes, Option<Bytes>)>,
+}
+
+/// Parses one JSON record per line, and counts the lines.
+#[derive(Default)]
+pub(crate) struct JsonRecordReader {
+    line: u64,
+}
+
+impl JsonRecordReader {
+    /// Returns the number of the line that was read last, whether valid or not.
+    pub(crate) fn line_number(&self) -> u64 {
+        self.line
+    }
+
+    /// Parses the next record, and skips empty lines. Returns `None` at the end of the input.
+    ///
+    /// # Errors
+    /// If the line is unreadable, too long, or not a valid record.
+    pub(crate) fn read_record(
+        &mut self,
+        input: &mut impl BufRead,
+    ) -> io::Result<Option<JsonRecord>> {
+        loop {
+            self.line += 1;
+            let mut bytes = Vec::new();
+            let mut bounded = input.by_ref().take(LINE_BYTES_MAX);
+            if bounded.read_until(b'\n', &mut bytes)? == 0 {
+                return Ok(None);
+            }
+            if bounded.limit() == 0 {
+                let reason = format!("it is longer than {} MiB", LINE_BYTES_MAX >> 20);
+                return Err(io::Error::other(reason));
+            }
+
+            // Each of several concatenated files may start with a byte order mark.
+            let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
+            let text = text.trim_ascii_end();
+            if !text.is_empty() {
+                return parse_record(text, self.line)
+                    .map(Some)
+                    .map_err(io::Error::other);
+            }
+        }
+    }
+}
+
+/// Parses one line of JSON. `line` is its number in the input.
+fn parse_record(text: &[u8], line: u64) -> Result<JsonRecord, String> {
+    let value =
+        serde_json::from_slice(text).map_err(|error| describe_syntax_error(text, &error))?;
+    let Value::Object(mut object) = value else {
+        return Err(r#"a record is a JSON object, such as {"key":"k","value":"v"}"#.into());
+    };
+
+    let topic = match object.remove("topic") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(topic)) => Some(topic),
+        Some(_) => return Err("topic must be text".into()),
+    };
+
+    // The destination topic assigns its own offsets.
+    object.remove("offset");
+    let partition = take_number(&mut object, "partition", 0, i32::MAX)?;
+    let timestamp = take_number(&mut object, "timestamp", i64::MIN, i64::MAX)?;
+
+    let headers = match object.remove("headers") {
+        None | Some(Value::Null) => Vec::new(),
+        Some(Value::Array(headers)) => {
+            let numbered = (1..).zip(headers);
+            let parsed = numbered
+                .map(|(n, h)| parse_header(h).map_err(|reason| format!("header {n}: {reason}")));
+            parsed.collect::<Result<_, _>>()?
+        }
+        Some(_) => {
+            return Err(r#"headers must be a list, such as [{"key":"k","value":"v"}]"#.into());
+        }
+    };
+
+    let (key, value) = into_key_and_value(object)?;
+    Ok(JsonRecord {
+        line,
+        topic,
+        partition: partition.map(PartitionIndex),
+        timestamp: timestamp.map(TimestampMs),
+        key,
+        value,
+        headers,
+    })
+}
+
+/// Returns the error message for a line that is not valid JSON.
+fn describe_syntax_error(text: &[u8], error: &serde_json::Error) -> String {
+    if std::str::from_utf8(text).is_err() {
+        return "it is not UTF-8: if it is Latin-1 (Notepad calls it ANSI), add --encoding latin-1"
+            .into();
+    }
+
+    // The parser has seen one line only, so its own line number would mislead.
+    let reason = error.to_string();
+    let reason = reason.split(" at line ").next().unwrap_or_default();
+    format!(
+        "it is not JSON ({reason} at column {}): give one record per line, as 'corelog consume --format \
+         json' prints them",
+        error.column()
+    )
+}
+
+/// Parses one element of `headers` into its key and value.
+fn parse_header(header: Value) -> Result<(Bytes, Option<Bytes>), String> {
+    let Value::Object(object) = header else {
+        return Err(r#"it must be an object, such as {"key":"k","value":"v"}"#.into());
+    };
+    let (key, value) = into_key_and_value(object)?;
+    Ok((key.ok_or("it has no key")?, value))
+}
+
+/// Extracts the key and the value, which must be the only fields left in `object`.
+///
+/// An unknown field or a missing value is an error. Otherwise a misspelt name would drop a key, or
+/// write a tombstone.
+fn into_key_and_value(mut object: JsonObject) -> Result<(Option<Bytes>, Option<Bytes>), String> {
+    let has_value = object.contains_key("value") || object.contains_key("value_hex");
+    let key = take_bytes(&mut object, "key")?;
+    let value = take_bytes(&mut object, "value")?;
+
+    match object.keys().next() {
+        Some(name) => Err(format!(
+            "the field {name:?} is unknown. To store whole lines as values, leave out -f json"
+        )),
+        None if has_value => Ok((key, value)),
+        None => Err(r#"it has no value: write "value":null for a null value"#.into()),
+    }
+}
+
+/// Removes the integer field `name`. Returns `None` if it is missing or null. `max` must be the
+/// largest value of `N`, because only the conversion checks it.
+fn take_number<N>(object: &mut JsonObject, name: &str, min: N, max: N) -> Result<Option<N>, String>
+where
+    N: TryFrom<i64> + PartialOrd + std::fmt::Display,
+{
+    let Some(value) = object.remove(name).filter(|value| !value.is_null()) else {
+        return Ok(None);
+    };
+    match value.as_i64().and_then(|number| N::try_from(number).ok()) {
+        Some(number) if number >= min => Ok(Some(number)),
+        _ => Err(format!("{name} must be a whole number from {min} to {max}")),
+    }
+}
+
+/// Inserts `bytes` under `name` as text or null, or under `{name}_hex` if they are not UTF-8.
+fn insert_bytes(object: &mut JsonObject, name: &str, bytes: Option<&Bytes>) {
+    let Some(bytes) = bytes else {
+        object.insert(name.to_owned(), Value::Null);
+        return;
+    };
+
+    match std::str::from_utf8(bytes) {
+        Ok(text) => object.insert(name.to_owned(), json!(text)),
+        Err(_) => {
+            let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+            object.insert(format!("{name}_hex"), json!(hex))
+        }
+    };
+}
+
+/// Removes and decodes a field that [`insert_bytes`] has written. Returns `None` if it is missing
+/// or null.
+fn take_bytes(object: &mut JsonObject, name: &str) -> Result<Option<Bytes>, String> {
+    match (object.remove(name), object.remove(&format!("{name}_hex"))) {
+        (Some(_), Some(_)) => Err(format!("it has both {name} and {name}_hex: give one")),
+        (None | Some(Value::Null), None) => Ok(None),
+        (Some(Value::String(text)), None) => Ok(Some(text.into())),
+        (Some(_), None) => Err(format!("{name} must be text in quotes, or null")),
+        (None, Some(hex)) => match hex.as_str().and_then(from_hex) {
+            Some(bytes) => Ok(Some(bytes.into())),
+            None => Err(format!(
+                "{name}_hex must be text with two hex digits per byte"
+            )),
+        },
+    }
+}
+
+fn from_hex(hex: &str) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16);
+    let decode_pair =
+        |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
+    hex.as_bytes().chunks(2).map(decode_pair).collect()
+}
+
+#[cfg(test)]
+#[path = "json_test.rs"]
+mod tests;

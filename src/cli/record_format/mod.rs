@@ -1,0 +1,4 @@
+//! Records as text, which `produce` reads and `consume` prints.
+
+pub(crate) mod json;
+pub(crate) mod template;
