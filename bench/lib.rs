@@ -7,73 +7,56 @@
 //! The benchmark has its own threads: workers that each drive some connections through epoll, and
 //! one blocking thread per consumer. The caller's thread collects their statistics. The benchmark
 //! uses only sockets and files, and never looks into a broker.
+//!
+//! Start reading at `run/single.rs`. Each folder uses only those below it, and the files beside
+//! this one, such as the settings, the clock and the payload.
+//!
+//! | folder | job |
+//! |---|---|
+//! | `run` | one run, a sweep over rates, or runs on two clusters alternately |
+//! | `compare` | compares stored runs, with confidence intervals |
+//! | `output` | a run's result, report and progress line |
+//! | `host` | describes the machine, and measures its disk and loopback |
+//! | `sink` | a fake broker, for baselines and tests |
+//! | `load` | the schedule, the producing threads, and `--during` |
+//! | `driver` | requests and responses in each protocol |
+//! | `connection` | framed sockets with TLS and SASL |
+//! | `measure` | latency histograms and counts |
+//!
+//! `peers` is no part of the crate. Its scripts run the benchmark beside other brokers.
 
-mod assignment;
-mod baseline;
 mod clock;
 mod compare;
-mod disk;
+mod connection;
 mod driver;
-mod during;
-mod environment;
 mod error;
-mod files;
-mod histogram;
-mod host_latency;
-mod interleaved;
-mod kafka;
-mod library_worker;
-mod login;
-mod native;
-mod outcome;
-mod overhead;
+mod host;
+mod load;
+mod measure;
+mod output;
 mod payload;
-mod progress;
 mod protocol;
-mod report;
-mod resampling;
 mod run;
-mod schedule;
 mod settings;
 mod sink;
-mod sink_native;
-mod socket;
-mod stats;
 mod stop;
-mod stored_run;
-mod stream;
-mod summary;
-mod svg;
-mod sweep;
-mod totals;
-mod worker;
 
-#[cfg(test)]
-mod compare_test;
-#[cfg(test)]
-mod during_test;
-#[cfg(test)]
-mod interleaved_test;
-#[cfg(test)]
-mod outcome_test;
-#[cfg(test)]
-mod run_test;
-
-pub use baseline::{Baseline, OperationBaseline, measure_baseline};
-pub use compare::{Comparison, MetricComparison, compare};
-pub use during::{CommandEvent, DuringCommand, PauseSummary};
-pub use environment::environment;
+pub use compare::comparison::{Comparison, MetricComparison, compare};
+pub use compare::resampling::Estimate;
 pub use error::{Error, ErrorKind};
-pub use host_latency::{HostLatency, measure_host_latencies};
-pub use interleaved::run_against;
-pub use outcome::{GeneratorSummary, RunCounts, RunOutcome, StallSummary};
-pub use overhead::GeneratorOverhead;
+pub use host::baseline::{Baseline, OperationBaseline, measure_baseline};
+pub use host::environment::environment;
+pub use host::latency::{HostLatency, measure_host_latencies};
+pub use load::during::{CommandEvent, PauseSummary};
+pub use load::overhead::GeneratorOverhead;
+pub use measure::summary::LatencySummary;
+pub use output::outcome::{GeneratorSummary, RunCounts, RunOutcome, StallSummary};
 pub use protocol::Driver;
-pub use resampling::Estimate;
-pub use run::run;
+pub use run::interleaved::run_against;
+pub use run::single::run;
+pub use run::sweep::{SweepOutcome, SweepPoint, SweepRates, sweep};
 pub use settings::{
-    Acks, Arrivals, BenchTarget, LoadSettings, ProduceRate, RunMode, RunSettings, parse_cpus,
+    Acks, Arrivals, BenchTarget, DuringCommand, LoadSettings, ProduceRate, RunMode, RunSettings,
+    parse_cpus,
 };
 pub use stop::StopSignal;
-pub use summary::LatencySummary;
-pub use sweep::{SweepOutcome, SweepPoint, SweepRates, sweep};

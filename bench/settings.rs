@@ -9,7 +9,7 @@ use corelog_connect::Security;
 use corelog_record::Codec;
 use serde::Serialize;
 
-use crate::{Driver, DuringCommand, Error};
+use crate::{Driver, Error};
 
 /// The smallest size of a record's value, which must hold the run id and the send time.
 pub(crate) const VALUE_BYTES_MIN: usize = 16;
@@ -115,6 +115,21 @@ pub struct LoadSettings {
     pub in_flight: usize,
     /// The number of consuming connections. Each broker that leads a partition gets at least one.
     pub consumers: usize,
+}
+
+/// A shell command that runs during the measurement, once or periodically (`--during`).
+#[derive(Clone, Debug, Serialize)]
+pub struct DuringCommand {
+    /// The command line for `sh`. The environment variable `CORELOG_BOOTSTRAP` lists the measured
+    /// brokers.
+    pub command: String,
+    /// The time from the start of the measurement window to the first execution.
+    #[serde(rename = "at_s", serialize_with = "serialize_seconds")]
+    pub delay: Duration,
+    /// The time between two starts, or `None` to run once. Starts are skipped while the command is
+    /// still running.
+    #[serde(rename = "every_s", serialize_with = "serialize_optional_seconds")]
+    pub period: Option<Duration>,
 }
 
 /// How fast the benchmark produces.
@@ -332,7 +347,7 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
     Ok(cpus)
 }
 
-pub(crate) fn serialize_seconds<S: serde::Serializer>(
+fn serialize_seconds<S: serde::Serializer>(
     duration: &Duration,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
@@ -344,6 +359,15 @@ fn serialize_codec_name<S: serde::Serializer>(
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(codec.name())
+}
+
+fn serialize_optional_seconds<S: serde::Serializer>(
+    duration: &Option<Duration>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    duration
+        .map(|duration| duration.as_secs_f64())
+        .serialize(serializer)
 }
 
 #[cfg(test)]

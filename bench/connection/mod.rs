@@ -1,0 +1,5 @@
+//! The benchmark's own connections to brokers, with framing, TLS and SASL.
+
+pub(crate) mod login;
+pub(crate) mod socket;
+mod stream;

@@ -1,0 +1,280 @@
+//! Looks up the topic, its leaders and its durability settings, through Kafka's protocol.
+
+use std::collections::BTreeMap;
+
+use corelog_base::{NodeId, PartitionIndex, TimestampMs};
+use corelog_client::{
+    Client, ClientOptions, ConfigResource, Isolation, NewTopic, OffsetSpec, TopicFilter,
+    TopicMetadata, TopicPartition,
+};
+use corelog_wire::kafka::{ApiKey, ErrorCode};
+
+use super::{CLIENT_ID, FetchReader, KafkaProduceCodec};
+use crate::driver::assignment::{
+    ConnectionAssignment, PartitionSpan, assign_exclusive, assign_shared,
+};
+use crate::payload::BatchTemplate;
+use crate::protocol;
+use crate::settings::BenchTarget;
+use crate::{Error, ErrorKind, RunSettings};
+
+/// The last version of Produce that identifies topics by name.
+const PRODUCE_VERSION_MAX: i16 = 12;
+/// The last version of Fetch that identifies topics by name.
+const FETCH_VERSION_MAX: i16 = 12;
+/// The first version of Produce that carries record batches (message format 2).
+const PRODUCE_VERSION_MIN: i16 = 3;
+/// The first version of Fetch that carries record batches (message format 2).
+const FETCH_VERSION_MIN: i16 = 4;
+
+/// The topic's partitions, grouped by the broker that leads them.
+#[derive(Debug)]
+pub(crate) struct KafkaLayout {
+    leaders: Vec<LeaderBroker>,
+    /// The durability settings that the cluster reported, as names and values.
+    pub(crate) durability: Vec<(String, String)>,
+}
+
+/// A broker, the partitions of the topic that it leads, and the API versions to use with it.
+#[derive(Clone, Debug)]
+pub(super) struct LeaderBroker {
+    pub address: String,
+    pub partitions: Vec<PartitionSpan>,
+    pub produce_version: i16,
+    pub fetch_version: i16,
+}
+
+impl KafkaLayout {
+    /// Looks up the topic and its leaders, and creates the topic if it is missing. Blocks the
+    /// thread.
+    ///
+    /// # Errors
+    /// If the cluster is unreachable or rejects a request. `Usage` if the topic has too few
+    /// partitions or a different replication factor.
+    pub(crate) fn open(settings: &RunSettings) -> Result<Self, Error> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(Error::io("start a runtime"))?;
+        runtime.block_on(Self::discover(&settings.target))
+    }
+
+    /// Finds or creates the topic, and requests its leaders, offsets and durability settings.
+    async fn discover(target: &BenchTarget) -> Result<Self, Error> {
+        let options = ClientOptions {
+            client_id: CLIENT_ID.to_owned(),
+            ..ClientOptions::default()
+        };
+        let client =
+            Client::connect_secure(&target.bootstrap, options, target.security.clone()).await?;
+        let topic = find_or_create_topic(&client, target).await?;
+
+        let mut leaders: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
+        for index in 0..target.partitions {
+            let index = PartitionIndex(index);
+            let metadata = topic.partitions.get(&index);
+            let Some(leader) = metadata.and_then(|partition| partition.leader) else {
+                let message = format!("partition {index} of '{}' is offline", target.topic);
+                return Err(Error::new(ErrorKind::Refused, message));
+            };
+            leaders.entry(leader).or_default().push(index);
+        }
+
+        let spans = fetch_spans(&client, target).await?;
+        let mut layout = Self {
+            leaders: Vec::new(),
+            durability: fetch_durability(&client, target, &topic).await,
+        };
+        for (node, indexes) in leaders {
+            let led_spans = indexes.iter().filter_map(|index| spans.get(index).copied());
+            let leader = describe_leader(&client, node, led_spans.collect()).await?;
+            layout.leaders.push(leader);
+        }
+
+        Ok(layout)
+    }
+
+    /// Builds one codec per producing connection. Their batches are stamped with `run_id`.
+    pub(crate) fn produce_codecs(
+        &self,
+        settings: &RunSettings,
+        run_id: u64,
+    ) -> Result<Vec<KafkaProduceCodec>, Error> {
+        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+        let now = now.map_or(0, |now| i64::try_from(now.as_millis()).unwrap_or(0));
+
+        let load = &settings.load;
+        let assignments = assign_shared(&self.spans_by_leader(), load.connections);
+        let codecs = (1..).zip(assignments).map(|(seed, assignment)| {
+            let template = BatchTemplate::new(load, run_id, TimestampMs(now), seed)?;
+            KafkaProduceCodec::new(
+                &self.assigned_leader(assignment),
+                &settings.target.topic,
+                load.acks,
+                template,
+            )
+        });
+        codecs.collect()
+    }
+
+    /// Opens the consuming connections, and divides the partitions among them.
+    pub(crate) fn connect_readers(
+        &self,
+        settings: &RunSettings,
+    ) -> Result<Vec<FetchReader>, Error> {
+        let reads_history = settings.mode.reads_history();
+        // Producers may share a partition, but consumers would read its records twice.
+        let assignments = assign_exclusive(&self.spans_by_leader(), settings.load.consumers);
+        assignments
+            .into_iter()
+            .map(|assignment| {
+                FetchReader::new(
+                    &self.assigned_leader(assignment),
+                    &settings.target,
+                    reads_history,
+                )
+            })
+            .collect()
+    }
+
+    /// Returns the leader of `assignment`, with only the assigned partitions.
+    fn assigned_leader(&self, assignment: ConnectionAssignment) -> LeaderBroker {
+        LeaderBroker {
+            partitions: assignment.partitions,
+            ..self.leaders[assignment.leader_index].clone()
+        }
+    }
+
+    /// Returns the partitions of each leader, with their offsets.
+    fn spans_by_leader(&self) -> Vec<&[PartitionSpan]> {
+        let leaders = self.leaders.iter();
+        leaders.map(|leader| leader.partitions.as_slice()).collect()
+    }
+}
+
+/// Returns the topic's metadata, after creating the topic if it is missing. Fails if the topic
+/// doesn't match `target`.
+async fn find_or_create_topic(
+    client: &Client,
+    target: &BenchTarget,
+) -> Result<TopicMetadata, Error> {
+    let name = target.topic.as_str();
+    let metadata = client.metadata(TopicFilter::Named(&[name])).await?;
+    let missing = metadata
+        .topics
+        .get(name)
+        .is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    if missing {
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: Some(target.partitions),
+            replicas: target.replicas,
+            configs: Vec::new(),
+        };
+        for (_, outcome) in client.create_topics(&[topic], false).await? {
+            outcome?;
+        }
+    }
+
+    let mut topics = client.topics(TopicFilter::Named(&[name])).await?;
+    let topic = topics.remove(name).ok_or_else(|| {
+        Error::new(
+            ErrorKind::Protocol,
+            format!("the cluster's metadata has no topic '{name}'"),
+        )
+    })?;
+
+    target.check_topic(topic.partitions.len(), replication_factor(&topic))?;
+    Ok(topic)
+}
+
+/// Returns the lowest replica count among the partitions. A partition has extra replicas while it
+/// is reassigned.
+fn replication_factor(topic: &TopicMetadata) -> Option<i16> {
+    let fewest = topic.partitions.values().map(|p| p.replicas.len()).min()?;
+    i16::try_from(fewest).ok()
+}
+
+/// Requests the earliest and the latest offset of each partition that the run uses.
+async fn fetch_spans(
+    client: &Client,
+    target: &BenchTarget,
+) -> Result<BTreeMap<PartitionIndex, PartitionSpan>, Error> {
+    let list_offsets = async |position: OffsetSpec| {
+        let partitions = (0..target.partitions).map(|index| {
+            let partition = TopicPartition::new(&target.topic, PartitionIndex(index));
+            (partition, position)
+        });
+        let responses = client.list_offsets(partitions.collect(), Isolation::Uncommitted);
+
+        let mut offsets = BTreeMap::new();
+        for (partition, offset) in responses.await {
+            let offset = offset?.offset.unwrap_or_default();
+            offsets.insert(partition.partition, offset);
+        }
+        Ok::<_, Error>(offsets)
+    };
+
+    let earliest = list_offsets(OffsetSpec::Earliest).await?;
+    let end = list_offsets(OffsetSpec::Latest).await?;
+
+    let spans = earliest.into_iter().filter_map(|(index, first)| {
+        let end = *end.get(&index)?;
+        Some((index, PartitionSpan { index, first, end }))
+    });
+    Ok(spans.collect())
+}
+
+/// Connects to the broker `node` to negotiate the versions of Produce and Fetch.
+async fn describe_leader(
+    client: &Client,
+    node: NodeId,
+    partitions: Vec<PartitionSpan>,
+) -> Result<LeaderBroker, Error> {
+    let metadata = client.cached_metadata();
+    let Some(broker) = metadata.brokers.get(&node) else {
+        let message = format!("broker {node} leads partitions but is missing from the metadata");
+        return Err(Error::new(ErrorKind::Refused, message));
+    };
+
+    let address = broker.address();
+    let connection = client.open_connection(&address).await?;
+    let versions = connection.versions();
+
+    Ok(LeaderBroker {
+        address,
+        partitions,
+        produce_version: versions
+            .pick(ApiKey::Produce, PRODUCE_VERSION_MIN..=PRODUCE_VERSION_MAX)?,
+        fetch_version: versions.pick(ApiKey::Fetch, FETCH_VERSION_MIN..=FETCH_VERSION_MAX)?,
+    })
+}
+
+/// Returns the replication factor, and the durability settings of the topic and of one broker.
+/// Omits settings that the cluster doesn't report.
+async fn fetch_durability(
+    client: &Client,
+    target: &BenchTarget,
+    topic: &TopicMetadata,
+) -> Vec<(String, String)> {
+    let mut settings = Vec::new();
+    if let Some(replicas) = replication_factor(topic) {
+        settings.push(("replicas".to_owned(), replicas.to_string()));
+    }
+
+    let mut resources = vec![("topic", ConfigResource::Topic(target.topic.clone()))];
+    let metadata = client.cached_metadata();
+    if let Some(node) = metadata.brokers.keys().next() {
+        resources.push(("broker", ConfigResource::Broker(*node)));
+    }
+
+    for (scope, resource) in resources {
+        let entries = client.describe_configs(&resource).await.unwrap_or_default();
+        let configs = entries.into_iter();
+        settings.extend(
+            configs.filter_map(|entry| protocol::durability_entry(scope, &entry.name, entry.value)),
+        );
+    }
+
+    settings
+}

@@ -1,0 +1,145 @@
+//! Sets up native connections: the Hello handshake on the benchmark's own sockets, and the client
+//! library's connection.
+
+use std::time::Duration;
+
+use corelog_connect::Security;
+use corelog_native::Client;
+use corelog_wire::native::v1::{ApiVersionRange, HelloRequest, HelloResponse};
+use corelog_wire::native::{Api, ApiRange, FrameMeta, NativeHeader, encode, negotiate_version};
+use tokio::runtime::Runtime;
+
+use super::CLIENT_NAME;
+use crate::connection::login::LoginSession;
+use crate::connection::socket::{FramedSocket, Framing, NATIVE_LIMITS};
+use crate::settings::BenchTarget;
+use crate::{Error, ErrorKind, clock};
+
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Creates a tokio runtime that runs the client library on the caller's thread.
+pub(super) fn new_runtime() -> Result<Runtime, Error> {
+    let built = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    built.map_err(Error::io("start a runtime"))
+}
+
+/// Connects the native client library to `target`. Without `request_timeout`, the library's default
+/// applies.
+pub(super) async fn connect_client(
+    target: &BenchTarget,
+    request_timeout: Option<Duration>,
+) -> Result<Client, Error> {
+    let mut builder = Client::builder()
+        .name(CLIENT_NAME)
+        .security(target.security.clone());
+    for address in &target.bootstrap {
+        builder = builder.bootstrap(address);
+    }
+    if let Some(timeout) = request_timeout {
+        builder = builder.request_timeout(timeout);
+    }
+    Ok(builder.connect().await?)
+}
+
+/// Returns the versions of `api` that the benchmark can use.
+fn supported_versions(api: Api) -> ApiRange {
+    match api {
+        // Version 3 of Produce is only for transactions.
+        Api::Produce => ApiRange {
+            max: 2,
+            ..api.range()
+        },
+        _ => api.range(),
+    }
+}
+
+/// Connects, logs in and exchanges Hello. Returns the connection and the negotiated version of
+/// `api`.
+pub(super) fn open_connection(
+    address: &str,
+    api: Api,
+    security: &Security,
+) -> Result<(FramedSocket, LoginSession, u16), Error> {
+    let (mut socket, session) = LoginSession::open(address, Framing::Native, security)?;
+    socket.set_read_timeout(HELLO_TIMEOUT)?;
+
+    let ranges = Api::ALL
+        .into_iter()
+        .map(supported_versions)
+        .map(|range| ApiVersionRange {
+            api: range.api,
+            min: range.min,
+            max: range.max,
+        });
+    let hello = HelloRequest {
+        client: CLIENT_NAME.to_owned(),
+        software: CLIENT_NAME.to_owned(),
+        ranges: ranges.collect(),
+    };
+    send_frame(&mut socket, encode(0, 0, &hello, Vec::new())?)?;
+
+    let requested_at = clock::now();
+    let frame = loop {
+        if let Some(frame) = socket.next_frame()? {
+            break frame;
+        }
+        if !socket.fill()? && clock::now().since(requested_at) > HELLO_TIMEOUT {
+            let message = "the broker did not respond to a Hello request in time";
+            return Err(Error::new(ErrorKind::Unreachable, message));
+        }
+    };
+
+    let meta = response_meta(socket.bytes(frame), Api::Hello, 1)?;
+    let response = meta.read::<HelloResponse>()?;
+    if response.error != 0 {
+        let message = format!("a Hello was refused: {}", response.message);
+        return Err(Error::new(ErrorKind::Refused, message));
+    }
+
+    let mut ranges = response.ranges.iter().map(|range| ApiRange {
+        api: range.api.to_native(),
+        min: range.min.to_native(),
+        max: range.max.to_native(),
+    });
+    let broker_versions = ranges.find(|range| range.api == api.number());
+    let version = broker_versions
+        .and_then(|broker_versions| negotiate_version(supported_versions(api), broker_versions));
+    let version = version.ok_or_else(|| {
+        let message = format!("the broker and the benchmark have no version of {api:?} in common");
+        Error::new(ErrorKind::Protocol, message)
+    })?;
+
+    Ok((socket, session, version))
+}
+
+/// Writes the parts of an encoded frame to `socket`, and flushes it.
+pub(super) fn send_frame(socket: &mut FramedSocket, parts: Vec<bytes::Bytes>) -> Result<(), Error> {
+    for part in parts {
+        socket.send([&part, &[], &[]])?;
+    }
+    socket.flush()?;
+    Ok(())
+}
+
+/// Returns the header and archive of the response in `frame`.
+///
+/// # Errors
+/// `Refused` unless the frame is a response of this `api` and `version`.
+pub(super) fn response_meta(frame: &[u8], api: Api, version: u16) -> Result<FrameMeta, Error> {
+    let meta = FrameMeta::from_frame(NativeHeader::parse(frame, NATIVE_LIMITS)?, frame)?;
+    let header = meta.header();
+    if header.is_response() && (header.api, header.version) == (api.number(), version) {
+        return Ok(meta);
+    }
+
+    // A broker that rejects a request as a whole sends a Hello response with the reason.
+    let refusal = if (header.api, header.version) == (Api::Hello.number(), 1) {
+        meta.read::<HelloResponse>()?.message.as_str()
+    } else {
+        "the response is for another API or version"
+    };
+    let message = format!("{api:?} {version} was refused: {refusal}");
+    Err(Error::new(ErrorKind::Refused, message))
+}

@@ -1,0 +1,6 @@
+//! Describes and measures the machine without a broker, which gives the floor of every result.
+
+pub(crate) mod baseline;
+mod disk;
+pub(crate) mod environment;
+pub(crate) mod latency;
