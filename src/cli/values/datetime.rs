@@ -3,16 +3,15 @@
 use std::ops::RangeInclusive;
 
 use corelog_base::{SettingUnit, TimestampMs};
+use time::{Date, Duration, Month, UtcDateTime};
 
 use super::quantity::parse_with_unit;
 
 const DAY_MS: i64 = 86_400_000;
 /// The Gregorian calendar repeats after this many years, which are called an era here.
 const ERA_YEARS: i64 = 400;
-/// The days in 400 Gregorian years.
-const ERA_DAYS: i64 = 146_097;
-/// The days from 0000-03-01, where the first era starts, to 1970-01-01.
-const UNIX_EPOCH_DAYS: i64 = 719_468;
+/// The length of an era: 400 Gregorian years have 146,097 days.
+const ERA_MS: i64 = 146_097 * DAY_MS;
 /// The start of the year 10000. A later time is microseconds or nanoseconds by mistake.
 const TIME_MS_MAX: i64 = 253_402_300_800_000;
 /// The maximum digits of a Unix time in seconds. A longer number is milliseconds: as seconds, it
@@ -62,12 +61,16 @@ pub(crate) fn parse_time(text: &str, now: TimestampMs) -> Result<TimestampMs, St
 /// Formats a time as `2026-01-31T12:00:00Z`, which [`parse_time`] accepts. Milliseconds appear only
 /// if they are not zero.
 pub(crate) fn format_time(time: TimestampMs) -> String {
-    let (year, month, day) = date_from_days(time.0.div_euclid(DAY_MS));
-    let ms = time.0.rem_euclid(DAY_MS);
-    let hour = ms / 3_600_000;
-    let minute = ms / 60_000 % 60;
-    let second = ms / 1000 % 60;
-    let fraction = match ms % 1000 {
+    // A record may have any timestamp, but the library's calendar ends with the year 9999. So take
+    // out whole eras, and add them to the year afterwards.
+    let eras = time.0.div_euclid(ERA_MS);
+    let in_first_era = UtcDateTime::UNIX_EPOCH + Duration::milliseconds(time.0.rem_euclid(ERA_MS));
+
+    let year = i64::from(in_first_era.year()) + eras * ERA_YEARS;
+    let month = u8::from(in_first_era.month());
+    let day = in_first_era.day();
+    let (hour, minute, second, ms) = in_first_era.as_hms_milli();
+    let fraction = match ms {
         0 => String::new(),
         ms => format!(".{ms:03}"),
     };
@@ -217,36 +220,9 @@ fn parse_bounded(text: &str, digits_max: usize, range: RangeInclusive<i64>) -> O
 
 /// Returns the days since 1970-01-01, or `None` if the Gregorian calendar has no such date.
 fn days_from_date(year: i64, month: i64, day: i64) -> Option<i64> {
-    // Years begin in March here, so that a leap day comes last.
-    let march_year = if month <= 2 { year - 1 } else { year };
-    let era = march_year.div_euclid(ERA_YEARS);
-    let year_of_era = march_year.rem_euclid(ERA_YEARS);
-    // From March on, each five months have 153 days.
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let days = era * ERA_DAYS + year_of_era * 365 + year_of_era / 4 - year_of_era / 100
-        + day_of_year
-        - UNIX_EPOCH_DAYS;
-    // A date that doesn't exist, such as February 31, converts back to another one.
-    (date_from_days(days) == (year, month, day)).then_some(days)
-}
-
-/// Converts days since 1970-01-01 into year, month and day. The inverse of [`days_from_date`].
-fn date_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days + UNIX_EPOCH_DAYS;
-    let era = days.div_euclid(ERA_DAYS);
-    let day_of_era = days.rem_euclid(ERA_DAYS);
-    // Take out the leap days: one per 4 years, none per 100, and one per 400.
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let months_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * months_from_march + 2) / 5 + 1;
-    let month = (months_from_march + 2) % 12 + 1;
-    (
-        era * ERA_YEARS + year_of_era + i64::from(month <= 2),
-        month,
-        day,
-    )
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?).ok()?;
+    Some((date - UtcDateTime::UNIX_EPOCH.date()).whole_days())
 }
 
 #[cfg(test)]
@@ -282,6 +258,18 @@ mod tests {
             let time = TimestampMs(millis);
             assert_eq!(parse_time(text, NOW), Ok(time), "{text}");
             assert_eq!(parse_time(&format_time(time), NOW), Ok(time), "{text}");
+        }
+    }
+
+    #[test]
+    fn any_timestamp_is_formatted() {
+        for (millis, text) in [
+            (-1, "1969-12-31T23:59:59.999Z"),
+            (TIME_MS_MAX, "10000-01-01T00:00:00Z"),
+            (i64::MAX, "292278994-08-17T07:12:55.807Z"),
+            (i64::MIN, "-292275055-05-16T16:47:04.192Z"),
+        ] {
+            assert_eq!(format_time(TimestampMs(millis)), text);
         }
     }
 
