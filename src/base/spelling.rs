@@ -14,18 +14,10 @@ pub fn nearest_name<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -
 /// the cost.
 fn edit_distance(a: &str, b: &str) -> usize {
     const LENGTH_MAX: usize = 64;
-    let b: Vec<char> = b.chars().take(LENGTH_MAX).collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().take(LENGTH_MAX).enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let substitution = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = substitution.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
+
+    let a: String = a.chars().take(LENGTH_MAX).collect();
+    let b: String = b.chars().take(LENGTH_MAX).collect();
+    strsim::levenshtein(&a, &b)
 }
 
 #[cfg(test)]
