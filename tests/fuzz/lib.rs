@@ -1,6 +1,5 @@
 //! Test tools for codecs: a fuzzer that runs inside ordinary tests, a comparison with the frames of
-//! released versions, a counting allocator, and a timer for `cargo bench`. The product never uses
-//! this crate.
+//! released versions, and a counting allocator. The product never uses this crate.
 //!
 //! A crate that decodes untrusted bytes keeps a corpus of small seeds beside its code, and has a
 //! test that passes each decoder to [`Fuzz::run`]. A run tries the unchanged seeds first. Then it
@@ -23,11 +22,9 @@ mod corpus;
 mod mutate;
 mod recorded;
 mod run;
-mod timing;
 
 pub use allocator::{CountingAllocator, MemoryUsage, held_bytes, measure};
 pub use corpus::{Seed, hex, read_corpus};
 pub use mutate::mutate;
 pub use recorded::{FrameSample, check_recorded};
 pub use run::Fuzz;
-pub use timing::time;
