@@ -15,7 +15,6 @@ class Broker:
     """Durability is `memory` (acknowledged before a flush) or `disk` (flushed first)."""
 
     name = ""
-    kafka = True
     ready_seconds = 60
 
     def __init__(self, options, durability):
@@ -23,7 +22,6 @@ class Broker:
         self.port = options.port
         self.dir = os.path.join(options.build, "data")
         self.process = None
-        self.start_ms = None
         self.log = os.path.join(options.build, f"{self.name}-{durability}.log")
 
     def prepare(self):
@@ -39,10 +37,8 @@ class Broker:
 
     def start(self):
         self.clear()
-        begin = time.monotonic()
         self.spawn()
         self.wait_until_ready()
-        self.start_ms = (time.monotonic() - begin) * 1e3
 
     def spawn(self):
         """Starts the process on what its folder holds."""
@@ -184,7 +180,6 @@ class Kafka(KafkaProtocol):
 
 class Redis(Broker):
     name = "Redis Streams"
-    kafka = False
 
     def command(self):
         fsync = {"disk": "always", "memory": "everysec"}[self.durability]
@@ -209,47 +204,3 @@ class Redis(Broker):
         rows = [line.rsplit(",", 7) for line in said.splitlines() if line.startswith('"XADD')]
         rate, _, _, p50, _, p99, _ = (float(cell.strip('"')) for cell in rows[-1][1:])
         return {"rate": rate, "records": count, "p50": p50 * 1e3, "p99": p99 * 1e3, "p99.9": None}
-
-
-class Nats(Broker):
-    name = "NATS JetStream"
-    kafka = False
-
-    def prepare(self):
-        sync = {"disk": "always", "memory": '"2m"'}[self.durability]
-        self.config = os.path.join(self.options.build, "nats.conf")
-        with open(self.config, "w") as file:
-            file.write(f'listen: "127.0.0.1:{self.port}"\n')
-            file.write(f'jetstream {{ store_dir: "{self.dir}", sync_interval: {sync} }}\n')
-
-    def command(self):
-        return [os.path.join(self.options.build, "bin", "nats-server"), "-c", self.config]
-
-    def is_ready(self):
-        return self.exchange(b"", lambda got: got.startswith(b"INFO"))
-
-    def measure(self, seconds):
-        """One connection with 256 in flight, one record of 1,000 B each. Its tool tells a rate only."""
-        count = int(seconds * {"disk": 2_000, "memory": 60_000}[self.durability])
-        said = subprocess.run(
-            [
-                os.path.join(self.options.build, "bin", "nats"), "bench", "peers",
-                "-s", f"nats://127.0.0.1:{self.port}", "--js", "--pub", "1", "--pubbatch", "256",
-                "--msgs", str(count), "--size", "1000", "--storage", "file", "--no-progress",
-            ],
-            check=True, capture_output=True, text=True,
-        )
-        return {"rate": nats_rate(said.stdout + said.stderr), "records": count}
-
-
-def nats_rate(said):
-    """Of a line such as `Pub stats: 107,123 msgs/sec ~ 102.16 MB/sec`."""
-    line = next(line for line in said.splitlines() if "msgs/sec" in line)
-    return float(line.split("msgs/sec")[0].split()[-1].replace(",", ""))
-
-
-def all_of(options):
-    brokers = [Corelog, Kafka, Redis]
-    if os.path.exists(os.path.join(options.build, "bin", "nats")):
-        brokers.append(Nats)
-    return [broker for broker in brokers if not options.only or broker.__name__.lower() in options.only]

@@ -1,4 +1,4 @@
-"""Runs every broker in turn, round after round, and writes tables and plots in Markdown and SVG."""
+"""What the comparisons share: their arguments, some workloads, and one run of `corelog bench run`."""
 
 import argparse
 import json
@@ -6,9 +6,6 @@ import os
 import shutil
 import subprocess
 import sys
-
-import report
-from brokers import all_of
 
 # Each over the Kafka protocol by `corelog bench run`: name, records a second, arguments.
 WORKLOADS = {
@@ -18,19 +15,6 @@ WORKLOADS = {
     "single": ["--rate", "max", "--size", "1000", "--mode", "produce",
                "--connections", "50", "--in-flight", "16"],
 }
-
-
-def measure(broker, workload, options, round_):
-    """One run against a broker that is up; None if the benchmark failed."""
-    out = os.path.join(options.build, "runs", f"{broker.name}-{broker.durability}-{workload}-{round_}")
-    return bench(
-        [
-            options.binary, "bench", "run", "--bootstrap", f"127.0.0.1:{broker.port}",
-            "--topic", workload, "--duration", f"{options.seconds}s", "--warmup", "3s",
-            *WORKLOADS[workload],
-        ],
-        out,
-    )
 
 
 def bench(command, out):
@@ -56,35 +40,6 @@ def of_result(result):
     }
 
 
-def cell(broker, options, round_):
-    """Starts, measures and stops one broker; a row for each workload."""
-    broker.start()
-    rows = []
-    try:
-        idle = broker.rss_mib()
-        for workload in WORKLOADS if broker.kafka else ["single"]:
-            before = broker.cpu_seconds()
-            if broker.kafka:
-                row = measure(broker, workload, options, round_)
-                # CPU is counted over the warm-up as well, and so are its records.
-                records = row and row["rate"] * (options.seconds + 3)
-            else:
-                row = broker.measure(options.seconds)
-                records = row["records"]
-            if row is None:
-                continue
-            cpu = broker.cpu_seconds() - before
-            row.update(
-                broker=broker.name, durability=broker.durability, workload=workload, round=round_,
-                start_ms=broker.start_ms, idle_mib=idle, rss_mib=broker.rss_mib(),
-                cpu_s_per_million=cpu / max(records, 1) * 1e6,
-            )
-            rows.append(row)
-    finally:
-        broker.stop()
-    return rows
-
-
 def parser_of(description, rounds, seconds, port, more_ports):
     """With what every comparison takes."""
     parser = argparse.ArgumentParser(description=description)
@@ -94,29 +49,3 @@ def parser_of(description, rounds, seconds, port, more_ports):
     parser.add_argument("--seconds", type=int, default=seconds, help="measured in each run")
     parser.add_argument("--port", type=int, default=port, help=f"and the {more_ports} after it")
     return parser
-
-
-def main():
-    parser = parser_of(__doc__, 5, 10, 25400, "one")
-    parser.add_argument("--jars", required=True)
-    parser.add_argument("--only", nargs="*", help="corelog kafka redis nats")
-    parser.add_argument("--durability", nargs="*", default=["memory", "disk"])
-    parser.add_argument("--out", help="folder of the report; the build folder if not given")
-    options = parser.parse_args()
-    rows = []
-    for round_ in range(options.rounds):
-        for durability in options.durability:
-            for kind in all_of(options):
-                broker = kind(options, durability)
-                print(f"round {round_ + 1}: {broker.name}, {durability}", file=sys.stderr)
-                try:
-                    rows += cell(broker, options, round_)
-                except (RuntimeError, subprocess.CalledProcessError) as error:
-                    print(f"  left out: {error}", file=sys.stderr)
-                # After each cell, so that an end by Ctrl-C keeps what there is.
-                report.write(rows, options)
-    return 0 if rows else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
