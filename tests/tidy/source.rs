@@ -21,9 +21,9 @@ impl SourceFile {
         Self { path, text, code }
     }
 
-    /// Returns whether the file is a test, a benchmark or an example, judging by its path.
+    /// Returns whether the file is a test or an example, judging by its path.
     pub(crate) fn is_test(&self) -> bool {
-        let test_dirs = ["/tests/", "/benches/", "/examples/", "/conformance/"];
+        let test_dirs = ["/tests/", "/examples/", "/conformance/"];
         self.path.starts_with("tests/") && !self.is_simulation()
             || self.path.ends_with("_test.rs")
             || test_dirs.iter().any(|dir| self.path.contains(dir))
