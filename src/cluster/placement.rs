@@ -6,9 +6,6 @@
 //! A hash of the topic's name and the partition's index chooses among equally loaded cores. Topics
 //! with equal partition counts have a key in the same partition, so a fixed order of cores would
 //! put all records of a busy key on one core.
-//!
-//! The least loaded core is the leader's core with the fewest leaders, and then the fewest
-//! replicas.
 
 use corelog_base::{GroupId, NodeId, Random, crc32c};
 

@@ -4,10 +4,8 @@
 //! only if that offset lies below the log start or in a compacted segment. Otherwise its absence is
 //! corruption, like a wrong checksum. See *Spill files* in `docs/internals/formats.md`.
 //!
-//! The broker spills aborted transactions once their markers are settled. A file is written under a
-//! temporary name, flushed and renamed. Its loss makes the offsets from its lowest first offset to
-//! its last marker corrupt. It is removed without waiting for a checkpoint, and all files with
-//! lower names go with it. A crash may have left one among them that no checkpoint names.
+//! The broker spills aborted transactions once their markers are settled. The loss of a file makes
+//! the offsets from its lowest first offset to its last marker corrupt.
 
 use std::fmt;
 use std::io;
@@ -72,6 +70,8 @@ impl<'a> SpillFiles<'a> {
     }
 
     /// Durably writes `data` to a file in `dir`, after a header with its checksum.
+    ///
+    /// A file is written under a temporary name, flushed and renamed.
     async fn write_file(&self, dir: &Path, name: Offset, data: &[u8]) -> Result<(), Error> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + data.len());
         bytes.extend_from_slice(&MAGIC);
@@ -201,6 +201,9 @@ impl<'a> SpillFiles<'a> {
     }
 
     /// Removes the unneeded files named `through` or lower. See [`Log::remove_spill_files`].
+    ///
+    /// The removal doesn't wait for a checkpoint. It includes lower names, because a crash may have
+    /// left a file that no checkpoint names.
     pub(crate) async fn remove_through(&self, through: Offset) -> Result<(), Error> {
         let group = self.group;
         // The hold keeps a snapshot from installing files of the same names meanwhile.

@@ -1,7 +1,4 @@
 //! The progress of mirroring that a partition stores in its log, from feature level 7 on.
-//!
-//! A checkpoint that is cut back to before the entry with these facts counts as never caught up,
-//! until that entry is applied again.
 
 use corelog_base::{MirrorRole, Offset, TimestampMs};
 
@@ -70,6 +67,9 @@ impl MirrorFacts {
     }
 
     /// Returns the facts that still hold after the log is truncated to `end`.
+    ///
+    /// A checkpoint that is cut back to before the entry with these facts counts as never caught
+    /// up, until that entry is applied again.
     pub(crate) fn truncated(mut self, end: Offset) -> Self {
         if self.end > end {
             self.end = end;

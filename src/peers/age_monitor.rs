@@ -1,9 +1,5 @@
 //! Checks the age of the data directory at startup, and increments its counter afterwards.
 //! [`crate::age`] has the rule.
-//!
-//! Only a member of a cluster with several nodes writes the file `age`. It also does so when a peer
-//! starts or goes. A file that is missing, corrupt or of another cluster counts as counter 0. An
-//! outdated directory continues 2^32 above the value that its peer had received.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,6 +30,9 @@ const FINAL_HEARTBEAT_WAIT: Duration = Duration::from_millis(5);
 ///
 /// It lives on core 0. All cores of the node must have called [`PeerEndpoint::set_registry`].
 /// Clones share their state.
+///
+/// Only a member of a cluster with several nodes writes the file. Besides the periodic writes,
+/// there is one whenever a peer starts or goes away.
 pub struct DataDirAgeMonitor {
     peers: Rc<EndpointInner>,
     path: PathBuf,
@@ -197,6 +196,8 @@ impl DataDirAgeMonitor {
     /// Reads the file. If it is missing or corrupt, the counter is 0. That is safe, because any
     /// peer that has seen more shows the directory outdated. But all replicas then lose their
     /// state, so an error that can be fixed, such as a wrong owner, fails the start instead.
+    ///
+    /// A file of another cluster counts as missing.
     async fn load(&self) -> Result<StoredAge, String> {
         let path = self.path.display();
         match self.peers.rt.read_small(&self.path).await {

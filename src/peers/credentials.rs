@@ -9,8 +9,7 @@
 //! | a member's certificate | also send a hello, as the node and data directory that it names |
 //! | the certificate of a removed member | only send queries, by which it learns of its removal |
 //!
-//! TLS uses the same ports: it starts with the byte 0x16, and the plain handshake with `c`. A node
-//! counts as removed if the members lack it although the id of its replica was assigned.
+//! A node counts as removed if the members lack it although the id of its replica was assigned.
 
 use std::io;
 use std::time::Duration;
@@ -148,6 +147,8 @@ pub fn explain_handshake(error: &io::Error) -> String {
 
 /// Accepts TLS if this node has a certificate and the peer starts a TLS handshake. Otherwise the
 /// connection stays plaintext.
+///
+/// Both use the same port: TLS starts with the byte 0x16, and the plain handshake with `c`.
 pub(crate) async fn accept_optional_tls<H: HandshakeHost, S: Stream>(
     host: &H,
     tls: Option<&MutualTls>,

@@ -4,9 +4,6 @@
 //! on a virtual machine. The allocator hands out memory by ascending address. So the cores report
 //! where their records lie, and this thread prepares the pages that follow. It locks no memory, and
 //! prepares none without load.
-//!
-//! From Linux 6.12 on, any thread that wakes up preempts this one. With `MIMALLOC_PURGE_DELAY` in
-//! the environment, the allocator returns freed memory itself.
 
 use std::cell::Cell;
 use std::io;

@@ -6,10 +6,9 @@
 //!
 //! A mismatch (`BadDigest`, `InvalidDigest`, or such a message) fails the upload, and the next
 //! attempt has a checksum again. A *refusal* is a 501, a 400 that names no other cause, a 403 about
-//! the signature, or another error that names MD5. The client then uploads without the checksum,
-//! reads the object back, and compares. So a mismatch that is mistaken for a refusal lets no
-//! changed object pass. After two broken connections, the client does the same for that upload
-//! only.
+//! the signature, or another error that names MD5. After a refusal, the client uploads without the
+//! checksum, reads the object back, and compares. After two broken connections, the client does the
+//! same for that upload only.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

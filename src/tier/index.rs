@@ -1,7 +1,4 @@
 //! The index object, which stores rows in place of the partition's state.
-//!
-//! A leader merges the oldest rows of a level. So levels never rise towards newer rows, and the
-//! bound on the rows per level holds under any trims and cuts.
 
 use bytes::Bytes;
 use corelog_base::LeaderEpoch;

@@ -2,10 +2,6 @@
 //!
 //! That footer names all older rows. Other histories may have objects with the same offsets, so the
 //! footer counts only if the index's own row proves it: see [`IndexObject::random_after`].
-//!
-//! An index's RANDOM is that of its last row plus one. Version 0.4.0 drew it at random. For its
-//! objects, the offsets, size and times must match the index's row, and no object with other
-//! batches may match too.
 
 use std::collections::BTreeMap;
 

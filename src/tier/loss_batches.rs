@@ -2,7 +2,8 @@
 //!
 //! Their base sequence is below -1, which no producer's is, and shows where the loss begins.
 //!
-//! So a mirror takes them neither for original batches nor for the result of compaction.
+//! By that sequence, a mirror distinguishes them from original batches and from the result of
+//! compaction.
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{LeaderEpoch, Offset};

@@ -138,6 +138,9 @@ impl TierState {
     }
 
     /// Returns the oldest 16 rows of one level, for [`IndexObject::new`].
+    ///
+    /// Because the oldest rows are merged, levels never rise towards newer rows. So the bound on
+    /// the rows per level holds under any trims and cuts.
     pub fn rows_to_merge(&self) -> Option<&[ObjectRow]> {
         self.rows
             .chunk_by(|older, newer| older.level == newer.level)

@@ -3,9 +3,11 @@
 //! Nothing here waits or reads a disk. Jobs in `core` load the coordinators, write their markers,
 //! and copy the intact records of a corrupt partition into a new log.
 //!
-//! A member may wait minutes for others. So its request returns the mesh channel's credit at once,
-//! and the reply goes to a slot of its own. Records are stamped and judged by the steady time.
-//! Those that a dropped coordinator has not proposed yet are dropped with it.
+//! A group's member may wait minutes for the others. So its request returns the mesh channel's
+//! credit at once, and the reply goes to a slot of its own.
+//!
+//! Records are stamped and judged by the steady time. When a coordinator is dropped, so are the
+//! records that it has not proposed yet.
 
 mod cx;
 mod dead_letters;

@@ -7,8 +7,7 @@
 //! | 4 | CRC32C of all that follows |
 //! | 32 | the fields of [`ClockCheckpoint`], each an i64 |
 //!
-//! The file is replaced after a start, and then at growing intervals of up to a minute. A start
-//! without an intact file goes by the host's clock. Older versions ignore the file.
+//! Older versions ignore the file.
 
 use std::io;
 use std::path::Path;

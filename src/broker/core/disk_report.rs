@@ -1,8 +1,7 @@
 //! Reports this node's free disk space and replica sizes to the controller, for the placement
 //! planner.
 //!
-//! From feature level 5 on, a report is sent every 5 s, with the 20,000 largest replicas. The
-//! planner moves nothing to a node that has not reported.
+//! Reports need feature level 5. The planner moves nothing to a node that has not reported.
 
 use std::cmp::Reverse;
 use std::rc::Rc;

@@ -14,8 +14,7 @@
 //! its replacement finds no majority.
 //!
 //! A node that is alone queries nobody. A node that listens for peers gets no permit in its first
-//! two redial intervals. A node of version 0.1.0 responds without a time, and its clock is not
-//! counted.
+//! two redial intervals.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -208,6 +207,8 @@ async fn finish_quorum_read(core: &Rc<Core>, quorum: &QuorumStatus, started: Mon
 }
 
 /// Polls the members as [`poll_members`] does, and passes their times to this core's clock.
+///
+/// A node of version 0.1.0 responds without a time, and its clock is not counted.
 async fn poll_members_and_clocks(
     core: &Rc<Core>,
     is_enough: HasEnoughResponses,

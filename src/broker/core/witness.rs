@@ -1,7 +1,5 @@
 //! Queries the reachable nodes, the *witnesses*, about the nodes that this one cannot reach.
 //! `view/routing.rs` describes how their reports are used.
-//!
-//! The queries need feature level 5.
 
 use std::rc::Rc;
 use std::sync::Arc;

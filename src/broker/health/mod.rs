@@ -2,9 +2,6 @@
 //!
 //! The node that handles a request combines the reports of all nodes. From them it decides whether
 //! the cluster is healthy (`verdict`), and whether a node may stop (`stop`).
-//!
-//! DescribeCluster carries the request in tag 10002, the verdict in tag 10004, and the obstacles to
-//! a stop in tag 10005.
 
 mod acls;
 pub(crate) mod bucket_failures;

@@ -5,11 +5,7 @@
 //!
 //! A lasting finding becomes the hint and the alert of the same kind, except `tier_unknown_prefix`,
 //! `tier_leftover_objects` and those about a low disk. A failed request is reported for a minute,
-//! or until one of its kind succeeds. An open transaction is named once it has delayed a due upload
-//! for 15 minutes, or records have waited for 75.
-//!
-//! The reported size in the bucket is that of the rows. It includes the expired part of the oldest
-//! row, and no cut rows or orphans.
+//! or until one of its kind succeeds.
 
 use std::time::Duration;
 
@@ -42,6 +38,9 @@ const UNKNOWN_PREFIX: FindingKind = FindingKind::warning("tier_unknown_prefix");
 const LATENESS_MIN: Duration = Duration::from_secs(10);
 
 /// Returns the status of a partition, if this core leads it and it is tiered or still has objects.
+///
+/// The reported size in the bucket is that of the rows. It includes the expired part of the oldest
+/// row, and no cut rows or orphans.
 pub(crate) fn partition_status(
     view: &View<'_>,
     log: &Log,
@@ -199,6 +198,9 @@ pub(crate) fn summarize(view: &View<'_>, status: TierStatus) -> Vec<FindingSumma
 }
 
 /// Returns the state of the uploads of a partition whose settings allow them.
+///
+/// By default, an open transaction is reported once it has delayed a due upload for 15 minutes, or
+/// records have waited for 75 minutes.
 fn upload_health(view: &View<'_>, options: &TierOptions, progress: &TierProgress) -> TierHealth {
     // By default this is 15 minutes, the longest timeout of a transaction.
     let lateness_max = (options.upload_delay_max / 4).max(LATENESS_MIN);

@@ -1,7 +1,4 @@
 //! Decides whether the cluster is healthy, from the current reports of all nodes.
-//!
-//! Findings of one kind and node share an entry, which names up to 100 partitions, users' topics
-//! first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +16,9 @@ use crate::status::report::{CoreLink, HealthReport, LeaderReport};
 const LINK_DOWN: FindingKind = FindingKind::problem("link_down");
 
 /// The result of `corelog cluster health`.
+///
+/// Findings of one kind and node share an entry, which names up to 100 partitions, users' topics
+/// first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HealthVerdict {
     /// The reachability of the nodes, and the offline and under-replicated partitions.

@@ -9,11 +9,6 @@
 //! 3. It leaves consensus, and the new log replaces the old one.
 //! 4. The shard starts the replica again, and the rest of the records comes by catch-up.
 //!
-//! A snapshot reaches to the end of the sealed segments if the log has 4 MiB or more. A member
-//! without any entry then gets one too. An active segment of more than 64 MiB and half of the log
-//! is sealed for it. Entries are sent instead if the log is corrupt or starts inside a segment. Of
-//! a compacted log, only the segments below the start's index are copied.
-//!
 //! While the follower fetches segments, it votes as before, and the leader keeps all entries from
 //! the new start on.
 
@@ -40,6 +35,11 @@ const FULL_DISK_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Builds a snapshot, and has consensus send it to a follower. If it gets lost, consensus requests
 /// another one.
+///
+/// A snapshot reaches to the end of the sealed segments if the log has 4 MiB or more. A member
+/// without any entry then gets one too. An active segment is sealed first if it has more than 64
+/// MiB and more than half of the log. Entries are sent instead if the log is corrupt or starts
+/// inside a segment. Of a compacted log, only the segments below the start's index are copied.
 pub(crate) async fn send(core: &impl RepairDriver, job: SendSnapshotJob) {
     let SendSnapshotJob { group, follower_id } = job;
 

@@ -3,9 +3,6 @@
 //!
 //! A read waits for three things: the rate that an operator has set ([`throttle`]), space in the
 //! send window to the follower's node (`window.rs`), and a turn at the disk.
-//!
-//! A leader keeps up to 8 MiB per partition in memory for followers that keep up, and a
-//! thirty-second of that for others.
 
 use corelog_base::{LogEntry, LogIndex, NodeId};
 use corelog_consensus::ConsensusInput;

@@ -3,9 +3,6 @@
 //! A node that can't reach the controller gets no metadata and no permit to delete. So retention
 //! and compaction stop on that node, and on all replicas of the partitions that it leads. If
 //! another voter reaches that node, the controller hands the metadata over to that voter.
-//!
-//! The controller learns of that voter from the witnesses. Consensus still transfers only to a
-//! voter that has nearly caught up. A node tries at most once in 10 s.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! The hot path only increments counters in state that it touches anyway. The housekeeping thread
 //! computes the sums, rankings and histograms. Nothing here changes the broker's behaviour.
-//!
-//! A sample holds its core for 128 partitions, offsets or clients at a time.
 
 mod data;
 mod meter;

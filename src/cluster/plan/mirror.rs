@@ -1,7 +1,4 @@
 //! Plans the creation of mirror topics and the changes of their roles.
-//!
-//! A mirror keeps its source. With its first target, a topic gets `durability=disk` as its own
-//! setting, and keeps it after a promotion.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +44,9 @@ impl MirrorRequest {
 
 /// Returns the records for a mirror request, which must be appended as one log entry. A new topic
 /// gets `new_topic_id`.
+///
+/// With its first target, a topic gets `durability=disk` as its own setting, and keeps it after a
+/// promotion.
 ///
 /// # Errors
 /// `FeatureLevelTooLow`, `UnknownTopicId`, `Conflict`, `InvalidRequest`, and those of
@@ -117,6 +117,8 @@ fn plan_create_mirror(
 
 /// Returns the records that replace the topic's mirror target, by compare-and-set on its revision.
 /// The generation increases when the role changes.
+///
+/// A mirror's source can't be changed.
 fn plan_set_target(
     image: &MetadataImage,
     topic: &TopicImage,

@@ -4,7 +4,7 @@
 //! A pin is not a topic setting, because tools compare those with their files and copy them to
 //! other clusters. Below feature level 5 it must be one, because older nodes support nothing else.
 //!
-//! So from feature level 5 on, `corelog.balance.enable` of a pinned topic still shows `true`.
+//! From feature level 5 on, `corelog.balance.enable` of a pinned topic still shows `true`.
 
 use super::configs::{ConfigChange, ConfigOperation};
 use crate::config::BALANCE_ENABLE;

@@ -1,7 +1,5 @@
 //! Chooses the controller quorum: three or five nodes if there are enough, preferring live nodes
 //! and then different racks.
-//!
-//! It has three voters if five would give one rack the majority.
 
 use std::cmp::Reverse;
 

@@ -1,14 +1,13 @@
 //! Redirects moves that can't finish, because their destination is lost or its disk is about to
 //! overflow.
-//!
-//! A destination that is away is replaced after ten minutes, unless an operator has named it for
-//! the partition.
 
 use super::layout::{PlannedLayout, ReplicaRole, with_node_at, without_position};
 use crate::record::MoveReason;
 
 /// Redirects or reverts each move to a lost or overflowing node. A node that a client has assigned
 /// stays the destination.
+///
+/// A destination counts as lost once it has been away for ten minutes.
 pub(super) fn redirect_stuck_moves(layout: &mut PlannedLayout<'_>) {
     for (topic, partition, moving) in layout.image().moves() {
         if moving.reason == MoveReason::Requested && !topic.allows_balancing() {

@@ -1,8 +1,4 @@
 //! Plans changes of a topic's replication factor.
-//!
-//! A lower factor drops the replicas that are out of sync first. Internal topics get their
-//! configured factor as soon as there are enough nodes, and at least that of new topics, up to
-//! three. A configured two becomes three once there are three nodes.
 
 use corelog_base::NodeId;
 
@@ -151,6 +147,8 @@ fn add_best_nodes(
 
 /// Returns the partition's target, cut to at most `factor` nodes. The replicas that are worst by
 /// the planner's goals are dropped first.
+///
+/// Replicas that are unreachable or out of sync are the worst.
 fn shrunk_target(
     layout: &PlannedLayout<'_>,
     partition: &PartitionRegistration,

@@ -4,11 +4,6 @@
 //!
 //! A tiered topic takes the built-in defaults of `cleanup.policy` and `durability`, not the
 //! brokers'.
-//!
-//! After tiering is turned off, compaction waits until the rows are gone. So if a client removes
-//! `remote.log.delete.on.disable`, the controller stores the hidden config
-//! `corelog.tier.deletion.requested`, or below feature level 8 keeps the flag. Enabling tiering and
-//! `corelog log recover` remove both.
 
 use corelog_base::MirrorRole;
 
@@ -70,6 +65,11 @@ pub(super) fn prepare_changed_tiering(
 
 /// Keeps the request to delete the objects of a topic that was turned off. Its leaders act on it
 /// later, and the controller doesn't learn when all of them are done.
+///
+/// After tiering is turned off, compaction waits until the rows are gone. So if a client removes
+/// `remote.log.delete.on.disable`, the controller stores the hidden config
+/// `corelog.tier.deletion.requested`, or below feature level 8 keeps the flag. Enabling tiering and
+/// `corelog log recover` remove both.
 fn keep_deletion_request(image: &MetadataImage, topic: &TopicImage, desired: &mut Configs) {
     let is_requested =
         image.was_ever_tiered(topic.id) && topic.settings().tiering.requests_deletion();

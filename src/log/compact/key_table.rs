@@ -1,7 +1,4 @@
 //! A bounded hash table from record keys to their last offsets, like Kafka's `OffsetMap`.
-//!
-//! A key takes 24 bytes, and the table is at most three quarters full. So the default of 32 MiB
-//! holds 1,048,576 keys.
 
 use corelog_base::Offset;
 
@@ -22,6 +19,8 @@ const SLOTS_MIN: u64 = 16;
 /// The table uses open addressing, and is at most three quarters full. Two keys with the same hash
 /// would count as one key. With 128 bits and a random secret, that is less likely than a silent
 /// disk error.
+///
+/// A slot takes 24 bytes, so the default of 32 MiB holds 1,048,576 keys.
 pub(super) struct KeyOffsetTable {
     slots: Vec<KeySlot>,
     used_slots: u64,

@@ -1,9 +1,5 @@
 //! One compaction pass: indexes the last offset of each key, and then rewrites the segments with
 //! the retained records.
-//!
-//! A pass covers the sealed segments that are older than `min.compaction.lag.ms`. It indexes from
-//! the maps' *clean* offset on, and rewrites from the first segment on. Neighbours are merged while
-//! they fit into one segment. Only the last map of a pass moves *clean*.
 
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -1,7 +1,4 @@
 //! Decides when a group is due for a compaction pass, and which segments the pass covers.
-//!
-//! A pass covers the segments that were closed when it became due. A record's age counts from its
-//! own timestamp, and a segment's age from when it was begun.
 
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};
 
@@ -20,6 +17,8 @@ const MERGED_OFFSET_SPAN_MAX: i64 = i32::MAX as i64;
 const PARTS_PER_MILLION: u128 = 1_000_000;
 
 /// The segments and settings of one compaction pass. It borrows nothing from the group.
+///
+/// A pass covers the segments that were closed when it became due.
 #[derive(Clone, Debug)]
 pub(super) struct CompactionPlan {
     pub group: GroupId,
@@ -147,6 +146,8 @@ impl<'a> CompactionPlanner<'a> {
 
     /// Returns the leading segments that end at or below `stable_end`, and are clean or older than
     /// `min.compaction.lag.ms`.
+    ///
+    /// A segment's age counts here from the largest timestamp of its records.
     fn compactable_segments(
         &self,
         older_segments: &[SegmentMeta],
@@ -176,6 +177,8 @@ impl<'a> CompactionPlanner<'a> {
 
     /// Whether the dirty share of `segments` exceeds `min.cleanable.dirty.ratio`, or the oldest
     /// dirty segment has reached `max.compaction.lag.ms`.
+    ///
+    /// A segment's age counts here from its creation.
     fn needs_pass(
         &self,
         segments: &[SegmentMeta],
@@ -235,6 +238,8 @@ impl CompactionPlan {
 
     /// Splits the segments that begin below `indexed_end` into lists of adjacent segments. Each
     /// list is merged into one compacted segment.
+    ///
+    /// Neighbours are merged as long as they fit into one segment.
     pub(super) fn merge_lists(&self, indexed_end: Offset) -> Vec<Vec<SegmentMeta>> {
         let mut lists: Vec<Vec<SegmentMeta>> = Vec::new();
         let mut list_bytes = 0;

@@ -1,7 +1,4 @@
 //! Replaces segments with the compacted segment that was made from them.
-//!
-//! A failure before the map's rename abandons the pass, and removes its file. A failure from the
-//! rename on fences the log. Reads that have a replaced file open go on.
 
 use super::plan::CompactionPlan;
 use super::time_slice::TimeSlice;
@@ -14,6 +11,9 @@ use crate::{Error, Log};
 
 /// Replaces `old_segments` with the compacted segment that `map` describes, and deletes their
 /// files. The new segment's file must be durable.
+///
+/// Reads that have a replaced file open go on. A failure fences the log only if it is in the map's
+/// rename, or in the flush of that rename.
 ///
 /// # Errors
 /// After an error the old segments remain valid, unless the log is fenced. In that case it is

@@ -1,9 +1,4 @@
 //! The group record: the journal entry that makes a group exist, and stores its durable state.
-//!
-//! A record names no commit and no log start beyond the entries that are in frames or segments when
-//! it is framed. With the durability *memory*, later ones may be gone after a crash. If an intact
-//! log still ends before its record's log start, recovery moves the log start back, and writes the
-//! record again.
 
 use bytes::Bytes;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, PartitionIndex, Term, TopicId};
@@ -32,6 +27,9 @@ pub(crate) const CORRUPT_RANGES_MAX: usize = 64;
 
 /// The durable state of a group apart from its entries, as stored in the journal. The newest record
 /// counts.
+///
+/// A record names no commit and no log start beyond the entries that are in frames or segments when
+/// it is framed. With the durability *memory*, later ones may be gone after a crash.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct GroupRecord {
     pub topic: TopicId,
@@ -63,6 +61,8 @@ impl GroupRecord {
     ///
     /// A crash loses records that were only in memory, so the stored start may lie past the end and
     /// is clamped. A corrupt log keeps its stored start.
+    ///
+    /// Recovery writes the record again if the start has moved back.
     pub(crate) fn recovered_log_start(
         &self,
         last: LogPosition,

@@ -8,7 +8,7 @@
 //! thus for operations that free disk space.
 //!
 //! A journal also has more files for a while if a start finds more records than fit, or if carried
-//! entries don't fit. While the disk is short of space, it shrinks to two files of 16 MiB.
+//! entries don't fit. While the disk is short of space, the journal shrinks to two files of 16 MiB.
 
 use std::path::PathBuf;
 

@@ -9,8 +9,8 @@
 //! groups are created.
 //!
 //! The mark is made before a file is released or a placement is committed. Each core removes its
-//! own once its replicas have started and their group records are flushed. Older versions ignore
-//! it.
+//! mark once its replicas have started and their group records are flushed. Older versions ignore
+//! the mark.
 
 use std::path::Path;
 

@@ -2,9 +2,6 @@
 //!
 //! Frames that may not have been flushed are written again first. See `settle/reflush.rs` for the
 //! reason.
-//!
-//! These are the valid frames above the highest `flushed_through`. The journal's directory is
-//! flushed too.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -1,12 +1,6 @@
 //! Reads a journal's files: every valid frame, and the readable parts of corrupt ones.
 //!
-//! A block that fails three reads counts as wrong bytes, here and in the data of references. If
-//! such a block lies where the next frame would be, each further one counts as a corrupt frame,
-//! because a torn write leaves at most one.
-//!
-//! File 0 is durable before `placement` names the journal. So a journal without a frame and without
-//! file 0 was lost. Its replacement begins with file 1 and sequence 2, so each start finds the same
-//! loss until that file is released.
+//! A block that fails three reads counts as wrong bytes, here and in the data of references.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -149,6 +143,10 @@ pub(crate) struct JournalContents {
 ///
 /// Entries for which `needs_data` returns false get empty data. `on_progress` is called with the
 /// length of each file that was scanned.
+///
+/// File 0 is durable before `placement` names the journal. So a journal without a frame and without
+/// file 0 was lost. Its replacement begins with file 1 and sequence 2, so each start finds the same
+/// loss until that file is released.
 pub(crate) async fn read_journal(
     rt: &Runtime,
     data_dir: &Path,

@@ -2,10 +2,7 @@
 //!
 //! The directory of a corrupt frame names its lost indexes. Exactly these are corrupt, unless a
 //! later frame carries or replaces them. The frame's contents are *unknown* if both of its
-//! directories are lost, unless its header shows that all entries were found. Each group of the
-//! journal is then corrupt from its last index on. The exception is a group for which a later frame
-//! has a record and shows where the log ended: by an entry that is not carried, or by the record's
-//! flag *last*.
+//! directories are lost, unless its header shows that all entries were found.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -398,6 +395,10 @@ impl JournalReplay {
 
     /// Returns whether the group's last entries or its newest record may have been lost without a
     /// trace.
+    ///
+    /// After a frame with unknown contents, each group of the journal is corrupt from its last
+    /// index on. The exception is a group for which a later frame has a record and shows where the
+    /// log ended: by an entry that is not carried, or by the record's flag *last*.
     fn may_have_lost_end(&self, id: GroupId, group: &GroupReplay) -> bool {
         let record_sequence = group.record.as_ref().map_or(0, |r| r.0);
         let last_unknown = self.unknown_frames_for(id).last().copied().unwrap_or(0);

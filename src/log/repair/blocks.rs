@@ -3,10 +3,6 @@
 //! All replicas have the same batches, so their segments have the same bytes unless they were
 //! compacted. The segment's map is the authority: only bytes that match its checksums are written.
 //! They are written in place. After a crash, the range is either still corrupt or repaired.
-//!
-//! A chunk is requested by its first offset, and by how many bytes of that batch lie before it.
-//! Nothing is settled to the partition during the write. A failed flush fences the log only for the
-//! newest segment, which is still written to.
 
 use std::ops::Range;
 
@@ -350,6 +346,9 @@ impl<'a> BlockRepair<'a> {
     }
 
     /// Verifies `bytes` against the segment's map, writes them into the hole, and flushes them.
+    ///
+    /// Nothing is settled to the partition during the write. A failed flush fences the log only for
+    /// the newest segment, which is still written to.
     async fn write_into_hole(
         &self,
         hold: &GroupHold,

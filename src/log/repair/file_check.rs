@@ -5,9 +5,6 @@
 //! are corruption. Only the maps record where segments end, and they are read in the background
 //! after startup. Reads and compaction don't wait for that check, because they detect a gap
 //! themselves.
-//!
-//! A log with a gap is not compacted, because a merged segment would hide the gap. Its files are
-//! not sent to other replicas either.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -197,6 +194,9 @@ impl<'a> FileCheck<'a> {
     }
 
     /// Checks that the group's segments cover its log without a gap. Their ends must be loaded.
+    ///
+    /// A log with a gap is not compacted, because a merged segment would hide the gap. Its files
+    /// are not sent to other replicas either.
     ///
     /// # Errors
     /// `Corrupt` with the first gap, which is reported to the broker. `NoSuchGroup`.

@@ -5,10 +5,9 @@
 //! replica is in sync, or until disk space is short. Then it is set aside (`kept_logs.rs`). Nothing
 //! is written to it. See *A log that is rebuilt* in `docs/internals/formats.md`.
 //!
-//! Space is short below twice the disk's reserve. Only the batches of a former log are trusted,
-//! because its maps may be corrupt. If the replica is rebuilt again before it is repaired, the
-//! first former log stays, and the log in between is set aside. Versions without this feature leave
-//! the directory alone.
+//! Only the batches of a former log are trusted, because its maps may be corrupt. If the replica is
+//! rebuilt again before it is repaired, the first former log stays, and the log in between is set
+//! aside. Versions without this feature leave the directory alone.
 
 use std::path::Path;
 use std::time::Duration;
@@ -91,6 +90,8 @@ impl<'a> FormerLog<'a> {
 
     /// Sets aside the former logs of all groups, because disk space is short. They no longer serve
     /// repairs, and are deleted as soon as a quorum has confirmed their records.
+    ///
+    /// Space is short below twice the disk's reserve.
     pub(crate) fn set_all_aside(log: &Log) {
         let group_ids: Vec<GroupId> = log.with(|state| {
             state

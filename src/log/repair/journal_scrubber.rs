@@ -2,9 +2,6 @@
 //!
 //! While the process runs, all live contents of the journal are also in memory. So the contents of
 //! a corrupt file are rewritten or settled, and the file is released.
-//!
-//! That happens at once, even for the file that is being filled. The next frame then goes to
-//! another file.
 
 use std::path::Path;
 
@@ -15,6 +12,9 @@ use crate::journal::scrub::{FramesToScrub, IntactFrames};
 
 impl ScrubPass {
     /// Verifies the frames that the journal has written, and triggers the release of corrupt files.
+    ///
+    /// A corrupt file is released at once, even if it is being filled. The next frame then goes to
+    /// another file.
     ///
     /// # Errors
     /// `Closed` if the log is stopping.

@@ -8,8 +8,6 @@
 //!
 //! The log never decides to delete a kept log. The broker does, once a quorum has committed the
 //! same records.
-//!
-//! The end of a kept log is read from its newest map, or else from its batches.
 
 use std::path::{Path, PathBuf};
 

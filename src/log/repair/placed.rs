@@ -11,12 +11,8 @@
 //! record doesn't store this. The references stay in the journal, so each startup finds the same
 //! corruption.
 //!
-//! The record does store the corruption, which rules out this repair, if the log has other
-//! corruption, if the data directory may have lost state, or after `corelog log recover`.
-//!
-//! Giving up settles all entries through the batch, and seals the segment. The batch is summed as
-//! it lies there, and one chunk's sum is inverted. That is a chunk of the batch alone if it has one
-//! and its header is right, and otherwise the chunk where it begins.
+//! The group record does store the corruption if the log has other corruption, if the data
+//! directory may have lost state, or after `corelog log recover`. This repair is then impossible.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -134,6 +130,8 @@ impl<'a> PlacedBatchRepair<'a> {
 
     /// Settles the corrupt batches as an unreadable part of their segment. See
     /// [`Log::give_up_batches`].
+    ///
+    /// Giving up settles all entries through the batch, and seals the segment.
     pub(crate) async fn give_up(&self, checkpoint: Checkpoint) -> Result<(), Error> {
         let hold = self.log.hold(self.group).await;
         let settled = self.settle_corrupt_batches(&hold, checkpoint).await;

@@ -3,9 +3,6 @@
 //! A replica without a log receives whole segments, with one flush each. Compacted segments can't
 //! be sent as entries at all. The files are written to a staging directory next to the group's,
 //! where [`Log::install_snapshot`] takes them over.
-//!
-//! Each piece is compared with the map's checksums before it is written. The map is written once
-//! its segment is flushed.
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogStart, Offset, TimestampMs};

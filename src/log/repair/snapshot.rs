@@ -4,11 +4,6 @@
 //! valid one. Only then does its directory replace the old one. See *A log that is rebuilt* in
 //! `docs/internals/formats.md`.
 //!
-//! The last copied segment gets the checkpoint too, in case the empty segment's map is lost. No
-//! journal file with entries of the old log is released before the record is flushed. The topic's
-//! directory is flushed after each rename. A failure while staging leaves the old log as it was,
-//! and a later one fences the log.
-//!
 //! A version without the flag *replaced* reads a rebuilt log like any other. But if it opens the
 //! directory in the middle of an install, it takes the group for a deleted one.
 
@@ -132,6 +127,8 @@ impl<'a> SnapshotInstall<'a> {
     }
 
     /// Saves the old records that only the journal has, and makes the new log durable.
+    ///
+    /// The last copied segment gets the checkpoint too, in case the empty segment's map is lost.
     async fn prepare(&mut self) -> Result<(), Error> {
         if !self.snapshot.follows_copied() {
             return Err(Error::new(
@@ -179,6 +176,9 @@ impl<'a> SnapshotInstall<'a> {
     }
 
     /// Switches to the new log: in memory, then in the journal, and then by renaming directories.
+    ///
+    /// No journal file with entries of the old log is released before the new group record is
+    /// flushed.
     ///
     /// # Errors
     /// `Fenced`: the next start finds one of the two logs.
@@ -250,6 +250,8 @@ impl OldLogDisposal {
 }
 
 /// Disposes of the old log in `dir`, and renames the staging directory to `dir`, durably.
+///
+/// The topic's directory is flushed after each rename.
 async fn promote_staging_dir(
     rt: &Runtime,
     dir: &Path,

@@ -5,7 +5,7 @@ use corelog_rt::Credits;
 /// The divisor of a core's limit on open segments that gives its limit on open files of removed
 /// directories.
 ///
-/// Further files are freed at full speed.
+/// Files beyond that limit are freed at full speed.
 const OPEN_FILES_DIVISOR: u32 = 4;
 
 /// One core's limits on freeing the files of removed directories. Clones share the limits.

@@ -1,8 +1,5 @@
 //! The map of a segment: its indexes, the checksums that reads verify, and the producers'
 //! checkpoint.
-//!
-//! The marks could be rebuilt from the segment, and `corelog log verify` compares them with it.
-//! They are stored because they cost only 32 bytes per 64 KiB.
 
 use std::ops::Range;
 
@@ -37,6 +34,9 @@ pub(crate) struct EntryRun {
 
 /// An element of a segment's sparse offset and time index. It locates the first entry that begins
 /// in a chunk.
+///
+/// The marks could be rebuilt from the segment, and `corelog log verify` compares them with it.
+/// They are stored because they cost only 32 bytes per 64 KiB.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct IndexMark {
     pub position: u64,

@@ -21,8 +21,8 @@ const GRADUAL_DELETION_BYTES_MIN: u64 = 512 << 10;
 /// The number of running deletions at which no further paced trim begins. Each keeps a file open or
 /// a group held.
 ///
-/// Waiting trims don't count in the backlog. A trim of more files holds its group. So it ends at
-/// full speed if that group fills three quarters of the unsettled memory first.
+/// Waiting trims don't count in the backlog. A trim that has more files than this holds its group.
+/// Such a trim ends at full speed if the group fills three quarters of the unsettled memory first.
 const PACED_DELETIONS_MAX: u32 = 4;
 
 /// The deletion of some segments of a group that the caller holds.

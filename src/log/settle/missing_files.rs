@@ -3,9 +3,6 @@
 //! If only the map is missing, nothing is lost. A missing segment is replaced by a file of zeros.
 //! Its settled records then count as corrupt, and other replicas repair them. Later entries are
 //! settled to a new segment.
-//!
-//! Unsettled batches are written again from memory, also if a duplicate has replaced the segment's
-//! file.
 
 use std::io;
 use std::path::Path;
@@ -24,6 +21,8 @@ use crate::{Error, Log};
 /// The caller may then retry.
 ///
 /// A segment shorter than `placed_end` lacks bulk batches, which are rewritten from memory.
+///
+/// The segment may also be that short because an older duplicate has replaced its file.
 ///
 /// # Errors
 /// `error` itself if the whole disk is gone. `DiskFull`, `Io`.

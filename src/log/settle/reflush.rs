@@ -4,11 +4,6 @@
 //! Such bytes can be read, but may not survive a power loss. A successful flush now proves nothing,
 //! because the kernel or the disk may have dropped the failed write. So the bytes are rewritten in
 //! place, and flushed. Rewriting the same bytes is harmless even if the write is torn.
-//!
-//! This covers what a newest map has beyond the settled position in the group record, and a segment
-//! in which nothing is settled yet. The map is written as a new file. Both happen before the
-//! group's next cycle, and before its journal file is released. Each cycle queues a group record,
-//! so there is little to rewrite.
 
 use std::io;
 use std::path::Path;
@@ -70,6 +65,9 @@ pub(crate) async fn reflush(log: &Log, hold: &GroupHold) -> Result<(), Error> {
 
 /// Rewrites the newest segment and map, if startup has found more in them than the journal records
 /// as settled.
+///
+/// A segment in which nothing is settled yet is rewritten too. The map is written as a new file.
+/// Each cycle queues a group record, so there is little to rewrite.
 async fn reflush_if_needed(log: &Log, group: GroupId) -> Result<(), Error> {
     let candidate = log.with(|state| {
         let group_state = state.groups.get(&group)?;

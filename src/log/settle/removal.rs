@@ -1,7 +1,4 @@
 //! Removes a group: writes its final record to the journal, and then deletes its files.
-//!
-//! That record lies behind everything else of the group, so the entries that it hides are released
-//! no later than it is.
 
 use std::path::PathBuf;
 
@@ -47,6 +44,8 @@ pub(crate) async fn remove_held_group(
 
 /// Flushes a group record that invalidates all of the group's earlier entries. Returns false if the
 /// log stops before that. An unknown group counts as success.
+///
+/// The record follows all entries of the group, so the journal never releases it before them.
 pub(crate) async fn write_removal_record(log: &Log, group: GroupId) -> bool {
     let is_known = log.with(|state| {
         let Some(group_state) = state.groups.get_mut(&group) else {

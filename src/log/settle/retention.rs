@@ -1,8 +1,4 @@
 //! Retention: computes how far the log start may advance. `trim.rs` deletes the segments below it.
-//!
-//! If no record of a segment has a timestamp, its age counts from when the next segment was begun.
-//! The newest segment expires too, together with the records that are in no segment yet. After a
-//! start, everything counts as just written for one `log.retention.check.interval.ms`.
 
 use std::time::Duration;
 
@@ -14,6 +10,8 @@ use crate::segment::framing::{SegmentFraming, is_bare};
 use crate::state::group::GroupState;
 
 /// The times by which a leader judges the age of its records for retention.
+///
+/// After a start, everything counts as just written for one `log.retention.check.interval.ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetentionTimes {
     /// The current time, from a wall clock that does not jump ahead.
@@ -224,6 +222,8 @@ impl<'a> RetentionPolicy<'a> {
 
     /// Returns the latest time at which a segment can have been written. It dates records that have
     /// no timestamp.
+    ///
+    /// For a segment with a successor, this is the time at which the successor was created.
     fn last_write_bound(&self, segment_index: usize, times: &RetentionTimes) -> TimestampMs {
         let next = self
             .state

@@ -1,10 +1,5 @@
 //! Prepares the release of an old journal file: chooses the groups to settle, and the entries to
 //! carry into a newer file.
-//!
-//! A group's newest record is carried if it is in the file, or older than the group's settled
-//! position. If the replacement of truncated entries still waits for its frame, its first entry is
-//! journaled now, and not as a carried one. Otherwise a start could find some of the old entries
-//! and miss others.
 
 use corelog_base::{GroupId, LogEntry};
 
@@ -125,6 +120,11 @@ impl LogState {
 
     /// Queues all entries and group records that are still needed from the frames through
     /// `sequence`, to be written again.
+    ///
+    /// A group's newest record is carried if it is in the file, or older than the group's settled
+    /// position. If the replacement of truncated entries still waits for its frame, its first entry
+    /// is journaled now, and not as a carried one. Otherwise a start could find some of the old
+    /// entries and miss others.
     pub(crate) fn carry_live_entries(&mut self, sequence: u64) {
         let mut ids: Vec<GroupId> = self.groups.keys().copied().collect();
         // Sort, so that the frame's contents don't depend on the order of the table.

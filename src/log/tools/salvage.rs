@@ -5,9 +5,6 @@
 //! batch, and after corruption the next valid batch is searched for. Batches that are not in a
 //! segment yet come from its map's tail and from the journals. If the journals have lost entries,
 //! bulk batches are searched for in the segment's file, after the bytes that its map covers.
-//!
-//! Output directories that end in `.old` or `.kept` come from an earlier log of the partition. If a
-//! lost journal may have had later records, `may_lack_end` is true in the JSON report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

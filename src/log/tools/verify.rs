@@ -1,6 +1,4 @@
 //! `corelog log verify`: checks a stopped node's files.
-//!
-//! It doesn't report what loses nothing: the torn tail of a journal, and released space.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -46,6 +44,8 @@ pub struct VerifyFinding {
 
 /// Reads every journal, map and segment in the data directory, and reports every corrupt range.
 /// Changes nothing.
+///
+/// The torn tail of a journal and released space are not reported, because nothing is lost there.
 ///
 /// # Errors
 /// `Io` if a file cannot be read at all.

@@ -1,7 +1,4 @@
 //! Lays out a bulk run in a write buffer. Each byte is copied once and checksummed once.
-//!
-//! A reference's checksum is derived from those of the map's chunks, so settling writes only the
-//! map.
 
 use corelog_base::{crc32c, crc32c_append, crc32c_combine};
 use corelog_rt::AlignedBuf;
@@ -50,6 +47,9 @@ impl RunCursor {
     ///
     /// The data are split at each chunk boundary and at their last full block, because the map
     /// needs checksums there.
+    ///
+    /// A reference's checksum is derived from those of the map's chunks, so settling writes only
+    /// the map.
     fn append_entry(
         &mut self,
         mut data: &[u8],

@@ -4,8 +4,6 @@
 //!
 //! Each job is one attempt, and the coordinator retries without a limit. As in Kafka, letters are
 //! dropped only if the configuration makes writing them impossible. Their offsets are logged.
-//!
-//! Other nodes are reached by the peer frames 50 and 51.
 
 use std::rc::Rc;
 use std::time::Duration;

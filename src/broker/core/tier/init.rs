@@ -2,9 +2,6 @@
 //!
 //! The location is committed last. An interrupted command leaves at most probes and a token that
 //! the metadata already has, and a repeat takes neither for a sign of another cluster.
-//!
-//! Before that, the command checks that the prefix is unused, probes it, commits and stores a
-//! token, and checks again. A later location must have one of the cluster's tokens.
 
 use std::rc::Rc;
 

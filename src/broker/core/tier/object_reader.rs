@@ -1,7 +1,4 @@
 //! Finds and downloads the records of one partition in the bucket, on behalf of clients.
-//!
-//! A new reader's first block takes two requests, and one more per level of index. A footer above
-//! 64 KiB takes a second GET. A request is attempted up to three times.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -20,6 +17,9 @@ use crate::{Error, Result};
 ///
 /// Its errors are those for clients: `OffsetNotAvailable` during an outage, and `Storage` for a
 /// missing or corrupt object. Neither makes a consumer reset its offset.
+///
+/// A new reader's first block takes two requests, and one more per level of index. A footer above
+/// 64 KiB takes a second GET. A request is attempted up to three times.
 pub(super) struct ObjectReader {
     core: Rc<Core>,
     group: GroupId,

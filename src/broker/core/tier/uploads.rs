@@ -5,15 +5,6 @@
 //!
 //! Partitions with the same load are due together. Their uploads begin at even intervals, because a
 //! burst of them takes the disk, the network and the CPUs from producers.
-//!
-//! The disk scheduler's target rate follows the inflow of all topics and followers, so it exceeds
-//! what the tiered leaders receive. Time spent waiting for the bucket is no lag. A partition with a
-//! backlog of two objects causes no pause between uploads, but waits for the pauses of others.
-//!
-//! A core has four slots, or fewer if half of `tier.memory_bytes` holds fewer objects. A read pins
-//! at most about 3% more than its size. A batch that is larger than an object goes alone. A PUT is
-//! repeated until it succeeds or its object is abandoned. An index object is read back before a
-//! state names it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,11 +23,15 @@ use crate::core::core::Core;
 use crate::replica::uploads::Chore;
 
 /// The most uploads that a core has under way.
+///
+/// A core has fewer slots if half of `tier.memory_bytes` holds fewer objects.
 const UPLOADS_MAX: u64 = 4;
 /// The factor by which the first pause after a failed request is shorter than the poll interval,
 /// and the last one longer.
 const RETRY_PAUSE_FACTOR: u32 = 8;
 /// The number of waiting objects that make a backlog, whose uploads cause no pauses.
+///
+/// A partition with a backlog still waits for the pauses of others.
 const BACKLOG_OBJECTS: u64 = 2;
 /// The longest pause between uploads. It keeps a core with little inflow from delaying a backlog.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -44,6 +39,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The start and the size of a core's last upload that was not part of a backlog.
+///
+/// The disk scheduler's target rate follows the inflow of all topics and followers, so it exceeds
+/// what the tiered leaders receive. Time spent waiting for the bucket doesn't count as lag.
 #[derive(Default)]
 struct UploadSpacing {
     began_at: Monotonic,
@@ -109,6 +107,9 @@ pub(super) async fn run(core: Rc<Core>) {
 
 /// Reads and stores a leader's next data object. Returns `None` if none is due, or if it was
 /// abandoned.
+///
+/// The read keeps at most about 3% more memory than the size of its batches. A batch that exceeds
+/// an object's size limit gets an object of its own.
 async fn upload_data_object(core: &Rc<Core>, group: GroupId) -> Option<()> {
     let claim = with_leader(core, group, |leader| leader.begin_read())??;
     let read = read_object(core, group, claim.offsets.clone()).await;
@@ -136,6 +137,8 @@ async fn upload_index_object(core: &Rc<Core>, group: GroupId) -> Option<()> {
 }
 
 /// Stores an object. Returns `None` once the leader has abandoned it, even if a request hangs.
+///
+/// Until then, a failed PUT is repeated.
 async fn store_while_awaited(
     core: &Rc<Core>,
     group: GroupId,

@@ -6,10 +6,6 @@
 //! | mirrored in reverse | the first one not yet copied | retention, compaction, DeleteRecords |
 //!
 //! Only the leader decides. Followers obey its log starts and its compaction bounds.
-//!
-//! During a hold for reverse mirroring, DeleteRecords moves only the start that clients see. A
-//! fetch with replica id -20000 and ClusterAction reads below it. After a promotion, a mirror's
-//! hold keeps up to one `segment.bytes` for `mirror.hold.ms`.
 
 use std::time::Duration;
 
@@ -70,6 +66,8 @@ impl Replica {
 
     /// Returns whether DeleteRecords must only hide the records below `start` from clients, because
     /// reverse mirroring still needs some.
+    ///
+    /// A fetch with replica id -20000 and the permission ClusterAction still reads hidden records.
     pub(in crate::replica) fn must_hide_records(
         &self,
         start: Offset,
@@ -264,6 +262,8 @@ impl Replica {
     /// Kafka deletes whole segments, and closes them later than corelog. A consumer group that has
     /// just moved may still need that surplus. So the mirrored records count as one segment: they
     /// stay until retention would delete all of them, or more than `segment.bytes`.
+    ///
+    /// They stay for at most `mirror.hold.ms`.
     fn promotion_hold_start(
         &self,
         wanted: Offset,

@@ -4,8 +4,6 @@
 //! Batches wait while a role entry is uncommitted, and only the role in the log decides whether
 //! they are accepted. So a leader with stale metadata can't splice two histories.
 //!
-//! A target that is older than the log changes nothing.
-//!
 //! In a fenced partition, the marker of a transaction that is not open there succeeds and takes no
 //! offset. A retry of a stored batch still gets its offset. Dead letters wait while a role refuses
 //! them.
@@ -27,6 +25,8 @@ impl Replica {
     /// or the abort markers of a promotion.
     ///
     /// Must run before a new leader, or one whose transfer has failed, accepts a batch.
+    ///
+    /// A target that is older than the role in the log changes nothing.
     pub(crate) fn advance_mirror_role(&mut self, cx: &mut ReplicaContext<'_>) {
         if !self.may_propose() {
             return;

@@ -1,8 +1,4 @@
 //! The read-only requests of a replica: fetches, offset lookups, and queries of producer state.
-//!
-//! A mirror's consumer may bring its offset and epoch from the source. So a mirror answers
-//! OffsetForLeaderEpoch with `i64::MAX`, and lets a fetch beyond its end wait. A promoted partition
-//! answers at least its promotion offset, for any epoch.
 
 use corelog_base::{LeaderEpoch, MirrorPartitionStatus, MirrorRole, NodeId, Offset, TimestampMs};
 use corelog_log::{BatchRead, Checkpoint, ReadPlan};
@@ -52,6 +48,9 @@ impl ReplicaReader<'_> {
     /// Fetches batches from this partition. Returns them if they are in memory, or else a plan for
     /// the disk. Below the local start it returns [`RecordLocation::Downloading`], and the shard
     /// adds the batches from its cache.
+    ///
+    /// A mirror's consumer may bring its offset and epoch from the source. So a mirror lets a fetch
+    /// beyond its end wait.
     ///
     /// # Errors
     /// If this replica may not serve the fetch, the leader epoch doesn't match, the offset is out
@@ -371,6 +370,9 @@ impl ReplicaReader<'_> {
     }
 
     /// Handles OffsetForLeaderEpoch: returns the end offset of the requested leader epoch.
+    ///
+    /// For any epoch, a mirror returns `i64::MAX`, and a promoted partition at least its promotion
+    /// offset.
     pub(crate) fn epoch_end(&self, item: &EpochLookupItem) -> Result<EpochLookupResult> {
         self.check_ready_leader(item.current_epoch)?;
 

@@ -1,7 +1,5 @@
 //! The rules by which a leader drops uploaded records ahead of their local retention, because a
 //! replica's disk is low. `core/tier/low_disk.rs` chooses and requests the records.
-//!
-//! The leader's last conclusive check of the owner tokens must have passed.
 
 use std::time::Duration;
 
@@ -96,6 +94,8 @@ impl Replica {
     }
 
     /// Returns the end of the records that may go early, once their objects are verified.
+    ///
+    /// The leader's last conclusive check of the owner tokens must have passed.
     pub(super) fn early_drop_end(&self, env: &dyn ReplicaEnv) -> Option<Offset> {
         let request = self.pending_early_drop(env.now())?;
         if env.prefix_use() != PrefixUse::Exclusive || self.early_drop_obstacle(env).is_some() {

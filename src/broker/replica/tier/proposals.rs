@@ -4,14 +4,6 @@
 //! commits them in order, or ends the leadership. So DeleteRecords and retention never wait for an
 //! upload's entry, and can't starve it. Only the uploader builds on the committed state, and so
 //! waits while the rows are changing.
-//!
-//! A leader without a state begins one at its local start, which replaces the rows on all replicas.
-//! That is safe, because a replica that has lost its checkpoint replays the journal, or is corrupt
-//! and proposes nothing.
-//!
-//! An empty mirror fills its log up to its source's start, and trims those fillers, which raises
-//! the origin too. If a restart prevents that trim, the older objects may go once retention or
-//! `--follow-deletes` moves the topic start. An object with only such fillers may stay for ever.
 
 use corelog_base::{LogStartEntry, Offset};
 use corelog_partition::ControlSections;
@@ -79,6 +71,10 @@ impl Replica {
 
     /// Proposes the first state of a partition whose topic has tiering enabled. That deletes
     /// nothing, so it needs no permit.
+    ///
+    /// The state begins at the local start, and replaces the rows on all replicas. That is safe,
+    /// because a replica that has lost its checkpoint replays the journal, or is corrupt and
+    /// proposes nothing.
     pub(in crate::replica) fn begin_tier_state(&mut self, cx: &mut ReplicaContext<'_>) {
         if self.assignment.settings.tiering.is_enabled
             && self.may_propose()
@@ -90,6 +86,11 @@ impl Replica {
 
     /// Proposes to delete the records below `start`, wherever they are. The log's own state chooses
     /// the kind of entry, because the settings may be stale.
+    ///
+    /// An empty mirror fills its log up to its source's start, and trims those fillers, which
+    /// raises the origin too. If a restart prevents that trim, the older objects may go once
+    /// retention or `--follow-deletes` moves the topic start. An object with only such fillers may
+    /// stay for ever.
     pub(in crate::replica) fn propose_topic_start(
         &mut self,
         start: Offset,

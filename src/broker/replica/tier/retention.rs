@@ -7,13 +7,6 @@
 //! | the local start | `local.retention.*` | verified objects, the last record |
 //! | the local start | a low disk (`early_drop.rs`) | verified objects |
 //! | the topic start | `remote.log.delete.on.disable` | the local start, reverse mirroring |
-//!
-//! Objects count as verified only at the current location. For local retention, a segment's age
-//! counts from the earliest creation of a later segment, and a segment from the future is rolled.
-//! Replicas roll by the local limits, but not below 1 MiB or the retention check interval.
-//!
-//! Inside the bucket, the topic start moves at most every 30 s. A full disk releases the mirror
-//! hold only for a move that frees local records.
 
 use corelog_base::{Monotonic, Offset, TimestampMs};
 use corelog_log::{LocalRetention, RetentionTimes, TieredRetention};
@@ -88,6 +81,9 @@ impl Replica {
 
     /// Rolls the newest segment by the local limits. Followers must too, because they delete only
     /// whole segments.
+    ///
+    /// The limits count as at least 1 MiB and one retention check interval. A segment whose
+    /// creation time lies in the future is rolled too.
     pub(in crate::replica) fn roll_by_local_limits(
         &self,
         time: RetentionCheckTime,
@@ -148,6 +144,8 @@ impl Replica {
 
     /// Returns whether retention may move the topic start to `start` now. Moves that free no disk
     /// space are batched, because each costs a large entry and a listing.
+    ///
+    /// Inside the bucket, the topic start moves at most every 30 s.
     pub(in crate::replica) fn is_topic_start_due(
         &self,
         start: Offset,
@@ -234,6 +232,8 @@ impl Replica {
 
     /// Returns the new local start that the local limits or a low disk call for, as far as verified
     /// objects allow. Also requests the uploads and the verification that a further move needs.
+    ///
+    /// Objects count as verified only at the bucket's current location.
     fn local_retention_start(
         &mut self,
         times: &RetentionTimes,

@@ -1,7 +1,4 @@
 //! Applies `retention.ms` and `retention.bytes` to the rows of a tier state.
-//!
-//! Cut rows don't count towards `retention.bytes`, nor do segments that begin below the uploaded
-//! end. An index row whose object is unreadable expires as a whole.
 
 use std::borrow::Cow;
 
@@ -32,6 +29,9 @@ pub(super) struct RowExpiry {
 
 /// Returns how far the oldest rows exceed the limits. It descends into the first row that remains,
 /// as far as `indexes` has the objects.
+///
+/// Cut rows don't count towards `retention.bytes`, nor do segments that begin below the uploaded
+/// end. An index row whose object is unreadable expires as a whole.
 pub(super) fn expire_rows(
     state: &TierState,
     indexes: &[IndexObject],
