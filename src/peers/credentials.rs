@@ -148,7 +148,7 @@ pub fn explain_handshake(error: &io::Error) -> String {
 /// Accepts TLS if this node has a certificate and the peer starts a TLS handshake. Otherwise the
 /// connection stays plaintext.
 ///
-/// Both use the same port: TLS starts with the byte 0x16, and the plain handshake with `c`.
+/// One port serves both, because TLS starts with the byte 0x16 and the plain handshake with `c`.
 pub(crate) async fn accept_optional_tls<H: HandshakeHost, S: Stream>(
     host: &H,
     tls: Option<&MutualTls>,

@@ -127,8 +127,6 @@ impl<'a> SnapshotInstall<'a> {
     }
 
     /// Saves the old records that only the journal has, and makes the new log durable.
-    ///
-    /// The last copied segment gets the checkpoint too, in case the empty segment's map is lost.
     async fn prepare(&mut self) -> Result<(), Error> {
         if !self.snapshot.follows_copied() {
             return Err(Error::new(

@@ -155,6 +155,9 @@ pub(super) async fn run(core: Rc<Core>) {
 }
 
 /// Probes a partition's oldest object, which a lifecycle rule archives first.
+///
+/// A probe follows each planned audit, because a listing doesn't show whether an object is
+/// readable.
 pub(super) async fn probe_oldest_object(core: &Rc<Core>, group: GroupId) {
     if core.tier.failed_reads.get(group).is_none() {
         probe(core, group).await;

@@ -263,7 +263,7 @@ impl Replica {
     /// just moved may still need that surplus. So the mirrored records count as one segment: they
     /// stay until retention would delete all of them, or more than `segment.bytes`.
     ///
-    /// They stay for at most `mirror.hold.ms`.
+    /// This hold ends `mirror.hold.ms` after the promotion.
     fn promotion_hold_start(
         &self,
         wanted: Offset,

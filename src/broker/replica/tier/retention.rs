@@ -310,6 +310,9 @@ impl Replica {
     }
 
     /// Proposes the topic start `start`. If all later records are local, this drops their rows too.
+    ///
+    /// The objects of records that are still local stay in the bucket until the topic start passes
+    /// them.
     fn give_up_uploaded(&mut self, start: Offset, cx: &mut ReplicaContext<'_>) {
         self.record_forced_release(start, cx);
 
