@@ -1,4 +1,4 @@
-//! What is read from front to back is read ahead, whatever the sizes of reads and batches.
+//! Sequential reads trigger read-ahead, whatever the sizes of reads and batches.
 
 use corelog_rt::Runtime;
 
@@ -7,7 +7,7 @@ use super::*;
 
 const MIB: usize = 1 << 20;
 
-/// Entries that were settled before this start.
+/// Returns a reopened log whose entries were settled before this start.
 async fn settled(rt: &Runtime, dir: &Path, count: u64, size: usize) -> Log {
     let mut options = options(dir);
     options.journal.file_bytes = 12 << 20;
@@ -29,7 +29,7 @@ fn end(count: u64) -> i64 {
     batch_entry(count, 1).next_offset.0
 }
 
-/// Reads all in steps of at most `bytes_max`; the tail, which is in memory, comes with the last.
+/// Reads the log in steps of at most `bytes_max`. The last step includes the tail from memory.
 async fn read_through(log: &Log, upto: i64, bytes_max: usize) -> (Vec<u8>, usize) {
     let mut next = Offset(0);
     let mut bytes = Vec::new();
@@ -69,7 +69,7 @@ fn check(count: u64, size: usize, bytes_max: usize) {
         let (bytes, steps) = read_through(&log, end(count), bytes_max).await;
         assert!(bytes == written, "{size}, at most {bytes_max}");
 
-        // Each MiB once, but for what the first read took; and the map.
+        // One read per MiB, plus a few for the first request and the map.
         let reads = log.core_stats().disk_reads as usize;
         let least = written.len() / MIB;
         assert!(reads <= least + 6, "{reads} for {least} MiB");
@@ -102,8 +102,8 @@ fn batches_that_lie_in_four_blocks() {
     check(6, MIB, 8 * MIB);
 }
 
-/// Whoever reads somewhere asks the disk for no more at once than who reads on, and is answered
-/// once there is enough.
+/// A random read requests no more from the disk at once than a sequential one, and returns as soon
+/// as it has enough bytes.
 #[test]
 fn a_read_in_the_middle_does_not_wait_for_all_of_it() {
     in_temp_dir(|rt, path| async move {
@@ -167,7 +167,8 @@ fn two_who_read_the_same_wait_for_the_same_bytes() {
     });
 }
 
-/// What lies before the damage is given, and the damage is named as without reading ahead.
+/// The batches before the corruption are returned, and the corruption is reported as without
+/// read-ahead.
 #[test]
 fn damage_ahead_is_met_where_it_lies() {
     in_temp_dir(|rt, path| async move {

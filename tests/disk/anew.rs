@@ -1,10 +1,10 @@
-//! A log that begins at another index, in the place of what the group had.
+//! Installing a snapshot replaces a group's log with one that starts at another index.
 
 use super::*;
 
 const SIZE: usize = 2000;
 
-/// The entry at an index of a log whose first entry has an index and an offset.
+/// Builds the entry at `index` of a log that starts at the index and offset in `first`.
 fn entry_from(first: (u64, i64), index: u64) -> LogEntry {
     let base = first.1 + (index - first.0) as i64 * RECORDS;
     LogEntry {
@@ -17,7 +17,8 @@ fn entry_from(first: (u64, i64), index: u64) -> LogEntry {
     }
 }
 
-/// Begins anew behind, in and before what there is, also where an old segment begins.
+/// Installs a snapshot at this position. It may lie after, within or before the old log, or at the
+/// base of an old segment.
 fn check(index: u64, offset: i64) {
     in_temp_dir(move |rt, path| async move {
         let log = first(&rt, &path).await;
@@ -90,7 +91,7 @@ fn nothing_of_the_old_log_comes_back() {
     check(2, 0);
 }
 
-/// An empty log takes the place of one of which everything counts as lost.
+/// An empty log replaces one whose entries all count as lost.
 #[test]
 fn a_damaged_group_is_sound_again() {
     in_temp_dir(|rt, path| async move {

@@ -1,4 +1,4 @@
-//! Lists of aborted transactions that are lost, corrupt, or of no use any more.
+//! Lists of aborted transactions that are lost, corrupt or obsolete.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ const FILE: SpillFile = SpillFile {
     last: Offset(99),
 };
 
-/// Names one file, for ever.
+/// An owner that always refers to the same spill file.
 struct Owner;
 
 impl ProducerStateSource for Owner {
@@ -69,7 +69,7 @@ async fn reopen(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     log
 }
 
-/// Leaves a closed log of several segments with the file, and gives the file's path.
+/// Writes and closes a log with several segments and the spill file. Returns the file's path.
 async fn write(rt: &Runtime, path: &Path) -> PathBuf {
     open(rt, path, true).await.close().await.unwrap();
 
@@ -123,7 +123,7 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
             let what = format!("the list of aborted transactions is {flaw}");
             assert_eq!(findings(&rt, &path).await, [(file.clone(), what)]);
 
-            // A pass finds it by itself, if it comes before the check of the start.
+            // A compaction pass detects the fault itself if it runs before the startup check.
             let log = reopen(&rt, &path, 0).await;
             while log.core_stats().compaction.given_up == 0 {
                 ask_to_compact(&rt, &log).await;
@@ -131,7 +131,7 @@ fn a_list_that_is_lost_or_corrupt_is_named_refused_and_stops_compaction() {
             assert_eq!(log.compacted_end(GROUP), Offset(0));
             log.close().await.unwrap();
 
-            // A start finds it, though the scrubber is off.
+            // The startup check detects the fault, although the scrubber is off.
             let log = reopen(&rt, &path, 0).await;
             log.start_scrubber();
             is_named(&log).await;
@@ -169,7 +169,7 @@ fn the_scrubber_finds_a_list_that_goes_later_and_that_comes_back() {
     });
 }
 
-/// A file goes without waiting for a checkpoint, so the last checkpoint may still name it.
+/// A file is deleted without waiting for a checkpoint, so the last checkpoint may still name it.
 #[test]
 fn a_list_may_be_gone_once_its_records_are_deleted_or_compacted() {
     in_temp_dir(|rt, path| async move {

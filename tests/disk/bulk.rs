@@ -1,15 +1,15 @@
-//! A group that goes around the journal.
+//! Bulk writes, which bypass the journal.
 
 use std::time::Duration;
 
 use super::*;
 
-/// A batch, at an index below which each entry is one.
+/// Builds the entry at `index` of a log that has only batches.
 pub(super) fn batch_entry(index: u64, size: usize) -> LogEntry {
     common::batch_entry(index, RECORDS, |base| batch(base, size))
 }
 
-/// Appends all, and commits each that is durable.
+/// Appends all entries, and commits each once it is durable.
 pub(super) async fn write_ahead(log: &Log, indexes: std::ops::RangeInclusive<u64>, size: usize) {
     let last = LogIndex(*indexes.end());
     for index in indexes {
@@ -29,7 +29,7 @@ fn bulk_goes_on_from_segment_to_segment() {
         options.bulk.bytes_per_second_min = 0;
         let log = create(&rt, options, 300 << 10).await;
 
-        // Alone, each goes by way of the journal; then there is a segment.
+        // Single batches go through the journal, and create the first segment.
         for index in 1..=3 {
             write_ahead(&log, index..=index, SIZE).await;
         }
@@ -37,7 +37,7 @@ fn bulk_goes_on_from_segment_to_segment() {
             rt.sleep(Duration::from_millis(1)).await;
         }
 
-        // Nothing waits for the next segment, and a busy machine takes its time to begin it.
+        // Appends don't wait for the next segment, which a busy machine may be slow to create.
         for index in 4..=60 {
             log.settle_all(GROUP).await.unwrap();
             write_ahead(&log, index..=index, SIZE).await;
@@ -46,7 +46,7 @@ fn bulk_goes_on_from_segment_to_segment() {
         let all: Vec<u8> = (1..=60)
             .flat_map(|i| batch_entry(i, SIZE).data.to_vec())
             .collect();
-        // The first of five in each segment goes by way of the journal.
+        // The first of the five batches in each segment goes through the journal.
         let bulk = log.core_stats().bulk_bytes_written;
         assert!(bulk > all.len() as u64 / 3 * 2, "{:?}", log.core_stats());
         assert!(log.group_stats(GROUP).unwrap().segments > 8);
@@ -107,7 +107,7 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
     });
 }
 
-/// With its journal lost, a log is set aside as it lies.
+/// A log whose journal is lost is set aside unchanged.
 #[test]
 fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
     const SIZE: usize = 20_000;

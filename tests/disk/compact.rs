@@ -1,5 +1,6 @@
-//! Compaction on a real file system: what is left is read, found by time, verified and salvaged,
-//! before and after a restart; what a compaction that was cut short has left goes at the open.
+//! Compaction on a real file system. The retained records are read, found by time, verified and
+//! salvaged, before and after a restart. Opening the log removes the leftovers of an interrupted
+//! pass.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,7 +40,7 @@ pub(crate) fn config() -> GroupConfig {
     }
 }
 
-/// The same with segments of several chunks.
+/// Returns the configuration of a compacted log whose segments have several chunks.
 pub(crate) fn larger() -> GroupConfig {
     GroupConfig {
         segment_bytes_max: 200 << 10,
@@ -47,7 +48,7 @@ pub(crate) fn larger() -> GroupConfig {
     }
 }
 
-/// The entry at an index: four records of some of ten keys, at times that ascend.
+/// Builds the entry at `index`: four records with ascending timestamps, and some of ten keys.
 pub(crate) fn entry(index: u64) -> LogEntry {
     common::batch_entry(index, RECORDS, |base| {
         let mut builder = BatchBuilder::new(Codec::None);
@@ -93,7 +94,7 @@ pub(crate) async fn write(log: &Log) {
     write_from(log, 1, ENTRIES).await;
 }
 
-/// So many entries from this index on.
+/// Writes `count` entries, starting at the index `first`.
 pub(crate) async fn write_from(log: &Log, first: u64, count: u64) {
     for index in first..first + count {
         let state = (index == 1).then_some(HardState {
@@ -116,7 +117,7 @@ pub(crate) async fn write_from(log: &Log, first: u64, count: u64) {
     }
 }
 
-/// A log with all entries, in which nothing is settled any more: so one pass is all that is due.
+/// Returns a log with all entries. Settling has finished, so only one pass is due.
 pub(crate) async fn written(rt: &Runtime, dir: &Path) -> Log {
     let log = open(rt, dir, true).await;
     write(&log).await;
@@ -125,14 +126,14 @@ pub(crate) async fn written(rt: &Runtime, dir: &Path) -> Log {
     open(rt, dir, false).await
 }
 
-/// Asks for compaction until a pass has ended.
+/// Requests compaction until a pass has ended.
 pub(crate) async fn compact(rt: &Runtime, log: &Log) {
     while log.core_stats().compaction.passes == 0 {
         ask_to_compact(rt, log).await;
     }
 }
 
-/// Asks once, and lets the log work.
+/// Requests compaction once, and lets the log work.
 pub(crate) async fn ask_to_compact(rt: &Runtime, log: &Log) {
     let end = Offset(ENTRIES as i64 * RECORDS);
     if let Some(start) = log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), end) {
@@ -149,7 +150,7 @@ async fn read(log: &Log, from: Offset, upto: Offset) -> Vec<Bytes> {
     }
 }
 
-/// Every record, by its offset.
+/// Reads all records, and returns them by offset.
 pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
     let mut from = Offset(0);
     let end = Offset(ENTRIES as i64 * RECORDS);
@@ -170,7 +171,8 @@ pub(crate) async fn read_all(log: &Log) -> BTreeMap<i64, Vec<u8>> {
     found
 }
 
-/// Below `compacted` the last of each key that has none behind it there; everything above.
+/// Returns the keys that must remain, by offset: the last of each key below `compacted`, and all
+/// from there on.
 fn expected(compacted: i64) -> BTreeMap<i64, Vec<u8>> {
     let key = |at: i64| (at * 7 % KEYS).to_le_bytes().to_vec();
     let all = 0..ENTRIES as i64 * RECORDS;
@@ -208,7 +210,7 @@ fn the_last_of_each_key_is_left_read_found_by_time_verified_and_salvaged() {
         assert!(read_all(&log).await == expected, "the last of each key");
         assert!(log.group_stats(GROUP).unwrap().bytes * 2 < before.bytes);
 
-        // A read in the gap begins with the next that is left; so does a look by time.
+        // A read in the gap starts at the next retained record. So does a lookup by time.
         let first = *expected.keys().next().unwrap();
         assert!(first > 500, "the gap is large: {first}");
         let found = read(&log, Offset(5), Offset(ENTRIES as i64 * RECORDS)).await;
@@ -291,8 +293,8 @@ fn what_was_cut_short_is_removed_and_damage_is_named() {
             "{sound:?}"
         );
 
-        // Killed behind the rename: what was replaced is still there. Killed before another:
-        // a file that no map names.
+        // A kill after the rename leaves the replaced files. A kill before another rename leaves a
+        // file that no map names.
         for (name, bytes) in &old {
             if name.ends_with(".log") && !sound.contains(name) {
                 fs::write(folder(&path).join(name), bytes).unwrap();
@@ -350,7 +352,7 @@ async fn check_kept_without_replacement(rt: &Runtime, path: &Path) {
     assert_eq!(names(path), all);
 }
 
-/// Everything in it follows from the segment and from the next map.
+/// A map can be rebuilt from its segment and the next map.
 #[test]
 fn a_map_that_is_missing_is_made_anew() {
     in_temp_dir(|rt, path| async move {
@@ -382,7 +384,7 @@ fn a_map_that_is_missing_is_made_anew() {
             assert_eq!(verify(&rt, &path).await.unwrap(), vec![]);
         }
 
-        // One that is damaged, too, stays for salvage.
+        // If the segment is corrupt too, it stays for salvage.
         let segment = |map: &PathBuf| map.with_extension("00000001.log");
         let is_empty = |map: &PathBuf| fs::metadata(segment(map)).unwrap().len() == 0;
         let map = maps().find(|map| !is_empty(map)).unwrap();

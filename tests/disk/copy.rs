@@ -13,12 +13,12 @@ use crate::compact::{ENTRIES, RECORDS, compact, entry, larger, open, read_all, w
 
 const PIECE_BYTES: u32 = 10 << 10;
 
-/// A log that begins with an index behind most of its records, which are compacted or not yet.
+/// Returns a log whose start index lies after most of its records, which may be compacted.
 async fn source(rt: &Runtime, path: &Path, compacts: bool) -> Log {
     if compacts {
         let log = written(rt, path).await;
         compact(rt, &log).await;
-        // Another pass may be on its way, and would replace what is copied.
+        // Another pass may be running, and would replace the files that are copied.
         log.close().await.unwrap();
         drop(log);
         return open(rt, path, false).await;
@@ -60,7 +60,7 @@ async fn copy(from: &Log, to: &Log, file: SegmentFile) {
     }
 }
 
-/// Copies what lies below the start, and begins there, or so many offsets behind it.
+/// Copies the files below the start index, and starts the log `to` there, plus `gap` offsets.
 async fn begin(from: &Log, to: &Log, gap: i64) -> Result<LogStart, ErrorKind> {
     let at_start = from.offset_at_start(GROUP).await.unwrap();
     let (start, next_offset) = from.start_after_sealed(GROUP).await.unwrap_or(at_start);
@@ -90,7 +90,7 @@ fn check(compacts: bool) {
         let expected = read_all(&from).await;
         assert_eq!(expected.len() < 1000, compacts);
 
-        // It has segments of the same names, with other bytes.
+        // The receiving log has segments with the same names, and other bytes.
         let other = path.join("other");
         std::fs::create_dir(&other).unwrap();
         let to = written(&rt, &other).await;
@@ -174,7 +174,7 @@ fn a_log_of_copied_sealed_segments_has_all_their_entries() {
     });
 }
 
-/// Starts a copy of a log that is due for compaction, and asks for compaction for 300 ms. Gives the
+/// Starts to copy a log that is due for compaction, and requests compaction for 300 ms. Returns the
 /// files to copy.
 async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
     let end = Offset(ENTRIES as i64 * RECORDS);
@@ -199,7 +199,7 @@ async fn compact_during_a_copy(rt: &Runtime, log: &Log) -> Vec<SegmentFile> {
     files
 }
 
-/// Otherwise each segment that it replaces would begin the copy anew.
+/// Compaction must wait, because each segment that it replaces would restart the transfer.
 #[test]
 fn compaction_waits_for_a_copy() {
     in_simulation(|rt, path| async move {

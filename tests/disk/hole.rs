@@ -1,4 +1,4 @@
-//! A write of the journal that the disk has acknowledged and never kept.
+//! Lost writes: journal frames that the disk has acknowledged and never stored.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use super::*;
 const OTHER: GroupId = GroupId(9);
 const SIZE: usize = 500;
 
-/// Position, length and sequence of each frame.
+/// Returns the position, length and sequence number of each frame.
 fn frames(journal: &[u8]) -> Vec<(usize, usize, u64)> {
     let number = |at: usize| u64::from_le_bytes(journal[at..at + 8].try_into().unwrap());
     let places = (0..journal.len()).step_by(4096);
@@ -21,8 +21,8 @@ fn frames(journal: &[u8]) -> Vec<(usize, usize, u64)> {
     found.map(frame).collect()
 }
 
-/// One entry of each group in turns, each in a frame of its own; and a few of the second one at
-/// last. Nothing is settled.
+/// Writes entries to both groups in turn, one per frame, and then a few more to the second group.
+/// Nothing is settled.
 async fn write_by_turns(log: &Log) {
     let config = GroupConfig::default();
     let created = log.create_group(OTHER, TOPIC, PartitionIndex(5), config);
@@ -35,7 +35,8 @@ async fn write_by_turns(log: &Log) {
     }
 }
 
-/// Whatever was there before, the next frame says which records are gone, and nothing else suffers.
+/// The next frame identifies the lost records, whatever bytes are in their place. No other record
+/// is affected.
 #[test]
 fn a_lost_frame_costs_what_was_in_it() {
     in_temp_dir(|rt, path| async move {
@@ -48,7 +49,7 @@ fn a_lost_frame_costs_what_was_in_it() {
         let written = fs::read(&journal).unwrap();
         let frames = frames(&written);
 
-        // Where nothing was before, and where another frame was.
+        // The lost frame's place is either empty, or holds a stale frame.
         for stale in [false, true] {
             let mut lost = Vec::new();
             for (at, bytes, _) in &frames {
@@ -66,7 +67,7 @@ fn a_lost_frame_costs_what_was_in_it() {
                 }
             }
 
-            // The first one has the record, without which nobody knows the group.
+            // The first frame has the group's record, without which the group is unknown.
             let each = |group| (2..=30).map(move |index| (group, index));
             let expected: Vec<(GroupId, u64)> = each(GROUP)
                 .zip(each(OTHER))
@@ -99,7 +100,7 @@ fn a_lost_frame_is_missed_if_only_a_record_follows() {
         log.close().await.unwrap();
         drop(log);
 
-        // From the frame with the last entry of that group up to the seals behind it.
+        // The loss reaches from the frame with the group's last entry up to the seals after it.
         let from = before[before.len() - 3].0;
         let (at, bytes, _) = before[before.len() - 1];
         let mut changed = fs::read(&journal).unwrap();
@@ -154,7 +155,8 @@ fn a_lost_block_of_128_kib_is_missed() {
     });
 }
 
-/// The groups and indexes that a start misses. Each must be an entry with its offsets.
+/// Returns the groups and indexes that a start reports as lost. Each must be an entry with its
+/// offsets.
 async fn lost_by(rt: &Runtime, path: &Path) -> Vec<(GroupId, u64)> {
     let found = scan(rt, path, &[JournalId(1)]).await.unwrap();
     let mut lost = Vec::new();

@@ -1,5 +1,5 @@
-//! A log on a real file system: what is settled is read back, found by time, trimmed, kept over a
-//! restart with other cores, and every flipped bit of it is found.
+//! A log on a real file system. Settled records are read back, found by time, trimmed, and kept
+//! across a restart with other cores. Every flipped bit in them is detected.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ fn batch(base: i64, size: usize) -> Bytes {
     builder.finish().freeze()
 }
 
-/// The entry at an index: every tenth takes no offset.
+/// Builds the entry at `index`. Every tenth entry takes no offset.
 fn entry(index: u64, size: usize) -> LogEntry {
     let bare = |index: u64| index.is_multiple_of(10);
     let before = (1..index).filter(|i| !bare(*i)).count() as i64 * RECORDS;
@@ -119,7 +119,7 @@ async fn open_with(
     log.await.unwrap()
 }
 
-/// Commits what is durable, until that is durable.
+/// Commits entries as they become durable, through `last`.
 async fn commit_through(log: &Log, last: LogIndex) {
     let mut durable = LogIndex(0);
     while durable < last {
@@ -132,7 +132,7 @@ async fn commit_through(log: &Log, last: LogIndex) {
     }
 }
 
-/// A new log, and the group in it.
+/// Creates a log with the test's group.
 async fn create(rt: &Runtime, options: LogOptions, segment_bytes_max: u64) -> Log {
     let found = scan(rt, &options.dir, &[]).await.unwrap();
     let log = open_with(rt, options, found, &[JournalId(1)]).await;
@@ -225,7 +225,7 @@ fn what_is_settled_is_read_back_before_and_after_a_restart() {
     });
 }
 
-/// More is waiting than two journal files hold: it goes through them, file by file.
+/// A backlog that exceeds two journal files passes through them, file by file.
 #[test]
 fn a_backlog_larger_than_the_journal_gets_through() {
     const LAST: u64 = 120;
@@ -298,7 +298,7 @@ fn a_moved_start_frees_whole_segments() {
         let all = read_all(&log, 1000, end).await;
         assert!(expected(1..=900, 1500).ends_with(&all));
 
-        // Everything goes; what is appended next is there.
+        // Trim all records. The next append must still be readable.
         let start = LogStart {
             index: LogIndex(901),
             term_before: Term(10),

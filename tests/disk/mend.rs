@@ -1,4 +1,4 @@
-//! What is damaged in a log becomes whole again with what another log has.
+//! Repairs a corrupt log from another replica's log.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,14 +23,14 @@ pub(crate) async fn log(rt: &Runtime, path: &Path) -> Log {
     open(rt, path, false).await
 }
 
-/// Those that are not empty, with the offsets that they begin with.
+/// Returns the base offset and the path of each segment that is not empty.
 pub(crate) fn segments(path: &Path) -> Vec<(Offset, PathBuf)> {
     let folder = path.join("topics").join(TOPIC.to_string());
     let files = fs::read_dir(folder.join(PARTITION.to_string())).unwrap();
     let files = files.map(|file| file.unwrap().path());
     let files = files.filter(|path| {
         let is_segment = path.extension().is_some_and(|end| end == "log");
-        // It may have gone since it was listed.
+        // The file may have been deleted since it was listed.
         is_segment && fs::metadata(path).is_ok_and(|file| file.len() > 0)
     });
 
@@ -50,8 +50,7 @@ async fn holes(log: &Log, path: &Path) -> Vec<SegmentHole> {
     found
 }
 
-/// A bit flips in the first segment; the second one has nothing of what it had; half of the third
-/// is gone.
+/// Flips a bit in the first segment, and destroys all of the second and half of the third.
 fn corruption(path: &Path) {
     let segments = segments(path);
     let change = |at: usize, change: fn(&mut Vec<u8>)| {
@@ -102,7 +101,7 @@ fn what_another_log_has_fills_the_holes() {
     });
 }
 
-/// The disk gives nothing, as for a sector that is lost.
+/// The disk returns no data, as for a lost sector.
 #[test]
 fn what_cannot_be_read_is_named() {
     in_temp_dir(|rt, path| async move {
@@ -128,8 +127,8 @@ fn what_cannot_be_read_is_named() {
     });
 }
 
-/// The log starts within the second chunk: what is below shares chunks with what is not, and
-/// compaction reads it.
+/// The log starts within the second chunk. Deleted records share chunks with live ones, and
+/// compaction reads them.
 #[test]
 fn what_clients_have_deleted_is_mended_too() {
     in_temp_dir(|rt, path| async move {
@@ -173,7 +172,7 @@ fn what_clients_have_deleted_is_mended_too() {
     });
 }
 
-/// Of one of its segments nobody knows any more what lies where.
+/// One segment of the former log has lost its map.
 #[test]
 fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
     in_temp_dir(|rt, path| async move {
@@ -222,8 +221,8 @@ fn what_a_log_has_given_up_fills_the_holes_of_others_until_it_is_whole() {
     });
 }
 
-/// A walk through a segment without a map begins where another one has been: it may be a gigabyte
-/// long.
+/// A scan of a segment without a map resumes where an earlier scan has been, because the segment
+/// may have a gigabyte.
 #[test]
 fn nobody_walks_twice_through_a_segment_without_a_map() {
     in_temp_dir(|rt, path| async move {
@@ -260,7 +259,7 @@ fn empty_map_files(dir: &Path) {
     }
 }
 
-/// The others that had these records are lost, or else the present log would have them.
+/// The other replicas with these records are lost. Otherwise the current log would have them.
 #[test]
 fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
     in_temp_dir(|rt, path| async move {
@@ -323,7 +322,7 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
                 crate::common::poll_pause(&rt).await;
             }
 
-            // It moves to another node.
+            // The replica moves to another node.
             log.remove_group(GROUP, TOPIC, PARTITION).await.unwrap();
             log.close().await.unwrap();
 
@@ -363,14 +362,14 @@ fn a_confirmed_end_says_nothing_of_the_former_log() {
         assert_eq!(kept.len(), 1);
         assert_eq!(log.kept_log_end(&kept[0]).await.unwrap(), before);
 
-        // Nobody can confirm a log whose end is unknown.
+        // A log whose end is unknown can't be confirmed.
         log.create_corrupt_group(GROUP, TOPIC, PARTITION).unwrap();
         assert_eq!(log.log_end(GROUP), None);
         log.close().await.unwrap();
     });
 }
 
-/// A chunk's sum goes on from the bytes that it should have.
+/// A chunk's checksum continues from the bytes that the chunk should have.
 #[test]
 fn nothing_is_added_to_a_damaged_chunk() {
     in_temp_dir(|rt, path| async move {
@@ -397,7 +396,7 @@ fn nothing_is_added_to_a_damaged_chunk() {
     });
 }
 
-/// Whoever asks knows then that these bytes never come.
+/// An empty result shows the requesting replica that these bytes will never arrive.
 #[test]
 fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
     in_temp_dir(|rt, path| async move {
@@ -421,7 +420,7 @@ fn what_has_gone_is_empty_and_what_is_to_come_is_refused() {
     });
 }
 
-/// A start leaves a segment without a map out. The one before is sound, and does not stand for it.
+/// A start skips a segment without a map. The intact segment before it must not hide the gap.
 #[test]
 fn a_segment_that_is_gone_is_not_whole() {
     in_temp_dir(|rt, path| async move {
@@ -465,7 +464,7 @@ fn a_log_that_has_lost_a_file_unnoticed_does_not_have_all_files() {
     });
 }
 
-/// What doesn't fill a block is in the map, so the newest file is shorter than its segment.
+/// The map holds the last partial block, so the newest file is shorter than its segment.
 #[test]
 fn a_log_whose_newest_segment_ends_inside_a_block_has_all_files() {
     in_temp_dir(|rt, path| async move {

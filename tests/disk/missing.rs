@@ -1,4 +1,4 @@
-//! Files of segments that somebody has deleted.
+//! Segment files that were deleted from outside.
 
 use std::fs;
 use std::ops::Range;
@@ -11,8 +11,8 @@ use crate::common::{GROUP, in_temp_dir, poll_pause};
 use crate::compact::{RECORDS, compact, entry, open, open_with, options, write_from, written};
 use crate::mend::segments;
 
-/// Appends and commits entries until the log has taken them, and has said what is lost if something
-/// is.
+/// Appends and commits entries until the log has accepted them, and has reported the loss if
+/// `is_lost`.
 async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
     let mut sound_from = Offset(0);
     let mut next = first;
@@ -39,7 +39,7 @@ async fn write_on(log: &Log, first: u64, count: u64, is_lost: bool) -> Offset {
     sound_from
 }
 
-/// Nothing else on the core may suffer, and the partition itself goes on.
+/// The partition continues, and no other partition on the core is affected.
 #[test]
 fn a_missing_file_costs_no_more_than_its_records() {
     in_temp_dir(|rt, path| async move {
@@ -76,7 +76,7 @@ fn a_missing_file_costs_no_more_than_its_records() {
     });
 }
 
-/// What trimming has not taken was lost some other way, and nobody else may have it.
+/// No trim has removed this segment, and it may have the last replica of its records.
 #[test]
 fn a_segment_without_a_map_stays_for_salvage() {
     in_temp_dir(|rt, path| async move {
@@ -98,7 +98,7 @@ fn a_segment_without_a_map_stays_for_salvage() {
     });
 }
 
-/// What a read from there on ends with.
+/// Returns the error that ends a read from the offset `from`, if any.
 async fn refused(log: &Log, from: Offset) -> Option<ErrorKind> {
     let Ok(BatchRead::Disk(plan)) = log.read(GROUP, from, from.plus(1), 1, true) else {
         panic!("it is in no memory");
@@ -106,7 +106,7 @@ async fn refused(log: &Log, from: Offset) -> Option<ErrorKind> {
     plan.run(log).await.err().map(|error| error.kind)
 }
 
-/// What the log has missed, until there is something from an offset on.
+/// Collects the ranges that the log reports as lost, until one reaches `upto`.
 async fn missed(log: &Log, upto: Offset) -> Vec<Range<Offset>> {
     let mut found: Vec<Range<Offset>> = Vec::new();
     while found.iter().all(|range| range.start < upto) {
@@ -138,7 +138,7 @@ fn a_deleted_segment_is_not_served_once_it_is_missed() {
     });
 }
 
-/// Long before anybody reads there, or looks for damage.
+/// The start reports the loss, long before a reader or the scrubber would find it.
 #[test]
 fn a_start_names_what_is_gone_of_segments() {
     in_temp_dir(|rt, path| async move {
@@ -167,14 +167,14 @@ fn a_start_names_what_is_gone_of_segments() {
         let missed = missed(&log, *newest).await;
         assert_eq!(missed[..2], [Offset(0)..third, third..fourth]);
 
-        // Not behind the end: a consumer would go on somewhere else.
+        // The error must not be "out of range", or a consumer would reset its offset.
         assert_eq!(refused(&log, Offset(0)).await, Some(ErrorKind::Corrupt));
         assert!(log.find_holes(GROUP, Offset(0)..third).await.is_err());
         log.close().await.unwrap();
     });
 }
 
-/// Its map is gone before anybody has read it, so only the next segment tells where it ends.
+/// The map is deleted before it was ever read, so only the next segment shows where this one ends.
 #[test]
 fn a_trim_passes_a_segment_without_a_map() {
     in_temp_dir(|rt, path| async move {
@@ -198,7 +198,7 @@ fn a_trim_passes_a_segment_without_a_map() {
     });
 }
 
-/// A log whose scrubber is off: whatever is named, the start has found.
+/// Opens a log whose scrubber is off, so that only the start can report a loss.
 async fn start(rt: &Runtime, path: &std::path::Path) -> Log {
     let scrub = ScrubOptions {
         bytes_per_second: 0,
@@ -237,7 +237,7 @@ fn a_gap_is_named_at_the_start_and_neither_compacted_nor_copied() {
                 let log = start(&rt, &path).await;
                 assert_eq!(missed(&log, gap.start).await, std::slice::from_ref(&gap));
 
-                // All ends are known, so a sound log would ask for a new start index now.
+                // All ends are known, so an intact log would request a new start index now.
                 let now = TimestampMs(i64::MAX / 2);
                 let end = Offset(i64::MAX);
                 assert_eq!(log.request_compaction(GROUP, now, end), None);

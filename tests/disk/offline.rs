@@ -1,4 +1,4 @@
-//! What a tool does with the log of a stopped node.
+//! The operations of offline tools on the log of a stopped node.
 
 use corelog_base::{GroupId, PartitionIndex};
 use corelog_log::RestoredGroup;
@@ -16,7 +16,7 @@ async fn peek(rt: &Runtime, dir: &Path) -> (Vec<RestoredGroup>, Log) {
     (groups, log)
 }
 
-/// All files, with what is in them.
+/// Returns all files with their contents.
 fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut all = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {

@@ -1,4 +1,4 @@
-//! Batches that are durable in their segment and in no map go bad.
+//! Corruption of batches that are durable in their segment, but not yet in a map.
 
 use corelog_log::salvage;
 
@@ -6,7 +6,7 @@ use super::bulk::{batch_entry, write_ahead};
 use super::*;
 
 const LAST: u64 = 8;
-/// The journal has this one with its data, too.
+/// The index of a batch whose data is in the journal too.
 const SMALL: u64 = 4;
 
 fn size(index: u64) -> usize {
@@ -160,7 +160,7 @@ fn salvage_needs_neither_journal_nor_map_for_them() {
             .await
             .unwrap()
             .remove(0);
-        // The end of the last one was in its reference.
+        // The last batch's end is known from its reference in the journal.
         let lost = [5, 7].map(|at| Offset(at * RECORDS)..Offset((at + 1) * RECORDS));
         assert_eq!((&saved.lost[..], saved.may_lack_end), (&lost[..], true));
         let written = saved.files.iter().flat_map(|file| fs::read(file).unwrap());

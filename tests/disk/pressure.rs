@@ -1,4 +1,4 @@
-//! Memory that is short.
+//! A log under memory pressure.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn short(path: &Path) -> LogOptions {
     }
 }
 
-/// So much does not fit now, and does once the log says that there is room.
+/// Checks that `bytes` are refused now, and accepted once the log reports free memory.
 async fn refused_then_taken(rt: &Runtime, log: &Log, bytes: u64) {
     let refused = log.admit(GROUP, bytes).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Overloaded);
@@ -25,8 +25,8 @@ async fn refused_then_taken(rt: &Runtime, log: &Log, bytes: u64) {
     log.admit(GROUP, bytes).unwrap();
 }
 
-/// A group that is far from due by itself is settled once half of the budget is used: by the commit
-/// that uses it, not when somebody happens to look, which is once a second.
+/// A group that is not due is settled once half of the budget is used. The commit that reaches the
+/// half triggers settling, without waiting for the check that runs once per second.
 #[test]
 fn short_memory_is_settled_at_once() {
     const SIZE: usize = 20_000;
@@ -53,8 +53,8 @@ fn short_memory_is_settled_at_once() {
     });
 }
 
-/// What does not fit into the rest of the budget is refused while the budget is not used up, and
-/// even while less is used than what starts the settler: whoever waits is told all the same.
+/// A batch that exceeds the rest of the budget is refused, even below the usage that starts the
+/// settler. The waiting producer must still be woken.
 #[test]
 fn whoever_is_refused_is_told_of_room() {
     const SIZE: usize = 6_000;
@@ -74,7 +74,7 @@ fn whoever_is_refused_is_told_of_room() {
     });
 }
 
-/// The same where no group has a whole block to settle.
+/// Memory is freed even if no group has a whole block to settle.
 #[test]
 fn many_small_groups_make_room() {
     const GROUPS: u64 = 200;
@@ -106,7 +106,7 @@ fn many_small_groups_make_room() {
     });
 }
 
-/// The same where all that is left are entries without records, as each leader's first.
+/// Memory is freed even if only entries without records are left, such as a leader's opening entry.
 #[test]
 fn entries_without_records_make_room() {
     in_temp_dir(|rt, path| async move {

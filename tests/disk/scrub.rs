@@ -1,4 +1,4 @@
-//! Damage is found before anybody reads, and maps become whole by themselves.
+//! The scrubber finds corruption before a reader does, and repairs maps.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::common::{GROUP, in_temp_dir};
 use crate::compact::{open_with, options};
 use crate::mend::{log, segments};
 
-/// A log that was written before, and looks at all of it again and again.
+/// Opens an existing log that is scrubbed continuously.
 async fn open(rt: &Runtime, path: &Path) -> Log {
     open_at(rt, path, 1 << 30).await
 }
@@ -33,7 +33,7 @@ async fn open_at(rt: &Runtime, path: &Path, bytes_per_second: u64) -> Log {
     log
 }
 
-/// Waits until all was looked at that is there now.
+/// Waits until the scrubber has checked all current data.
 async fn pass(rt: &Runtime, log: &Log) {
     let passes = || log.core_stats().scrub.passes;
     let before = passes();
@@ -83,7 +83,7 @@ fn damage_is_told_before_anybody_reads() {
     });
 }
 
-/// Otherwise nobody would look at the partitions behind it.
+/// A pass that never ended would leave the later partitions unchecked.
 #[test]
 fn a_pass_ends_although_a_partition_grows_faster() {
     crate::common::in_simulation(|rt, path| async move {
@@ -110,7 +110,7 @@ fn a_pass_ends_although_a_partition_grows_faster() {
     });
 }
 
-/// Sound records may have its offsets by now.
+/// Intact records may have the removed segment's offsets by now.
 #[test]
 fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
     in_temp_dir(|rt, path| async move {
@@ -143,7 +143,7 @@ fn damage_in_a_segment_that_went_meanwhile_counts_for_nothing() {
     });
 }
 
-/// The next start would miss what memory still has.
+/// Without the rewrite, the next start would lose entries that are still in memory.
 #[test]
 fn what_a_damaged_journal_holds_is_written_again() {
     in_temp_dir(|rt, path| async move {
@@ -197,7 +197,7 @@ fn what_the_disk_does_not_give_counts_as_damage() {
     });
 }
 
-/// With the other copy the segment would be lost.
+/// The map must be rewritten, because losing its second copy would lose the segment.
 #[test]
 fn a_map_with_one_sound_copy_is_written_anew() {
     in_temp_dir(|rt, path| async move {
@@ -219,7 +219,7 @@ fn a_map_with_one_sound_copy_is_written_anew() {
     });
 }
 
-/// The newest one is always in memory. The next cycle goes on behind what was written anew.
+/// The newest map is always in memory. The next settle cycle appends to the rewritten map.
 #[test]
 fn a_map_of_which_nothing_is_left_comes_from_memory() {
     in_temp_dir(|rt, path| async move {

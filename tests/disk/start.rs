@@ -4,8 +4,7 @@ use super::*;
 
 const SIZE: usize = 1500;
 
-/// The process ends once the entry is in a segment, and before anybody has moved the log's start by
-/// it.
+/// The process ends after the entry has reached a segment, and before it has moved the log start.
 #[test]
 fn a_start_finds_the_log_start_that_is_settled() {
     in_temp_dir(|rt, path| async move {
@@ -37,7 +36,7 @@ fn a_start_finds_the_log_start_that_is_settled() {
     });
 }
 
-/// Without it, a follower that restarts keeps replaced values until its leader compacts again.
+/// Without the bound, a restarted follower keeps replaced values until its leader compacts again.
 #[test]
 fn a_start_finds_the_bound_of_compaction_that_is_settled() {
     in_temp_dir(|rt, path| async move {
@@ -68,7 +67,7 @@ fn a_start_finds_the_bound_of_compaction_that_is_settled() {
     });
 }
 
-/// Nobody knows what it has promised, however often a start is killed.
+/// The votes and acknowledgements of a lost journal stay unknown, however often a start is killed.
 #[test]
 fn a_journal_that_is_gone_is_not_a_new_one() {
     in_temp_dir(|rt, path| async move {
@@ -95,7 +94,7 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
             );
 
             let log = open(&rt, path.clone(), found, &ids).await;
-            // Before its first frame, if it has nothing to say.
+            // This also holds before the new journal has written its first frame.
             assert!(look().await.is_incomplete());
             log.close().await.unwrap();
             drop(log);
@@ -106,7 +105,7 @@ fn a_journal_that_is_gone_is_not_a_new_one() {
     });
 }
 
-/// A lost write of a map takes both copies of its record. The journal still has what it was about.
+/// A lost write of a map destroys both copies of its record. The journal still has the entries.
 #[test]
 fn the_end_of_a_map_comes_from_the_journal() {
     in_temp_dir(|rt, path| async move {

@@ -1,4 +1,4 @@
-//! Row 22: batches that are small until they are decompressed.
+//! Batches that are small until they are decompressed.
 //!
 //! Batches of all codecs grow from as little as 8 KiB to between 16 and 256 MiB, against a cap of
 //! 32 MiB. They go to topics that store, stamp, compact and recompress. Lookups by time then read
@@ -19,17 +19,17 @@ use crate::request::{PRODUCE_VERSION, now};
 use crate::testbed::create_topic;
 use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
-/// `socket.request.max.bytes`, which bounds what is decompressed too.
+/// `socket.request.max.bytes`, which also bounds the decompressed size.
 const CAP: usize = 32 << 20;
-/// What the broker may hold beside what it had, whatever the number and the ratio of the bombs: a
-/// batch decompressed, with what is copied as it grows; as much while it is packed again; and as
-/// much as both that the allocator has not given back yet. The log's budgets are part of it.
+/// The allowed memory growth, whatever the number and ratio of the bombs. It covers a decompressed
+/// batch with its reallocations, and as much for recompression. The allocator may retain as much as
+/// both. The log's budgets are included.
 const GROWTH_MAX: u64 = 8 * CAP as u64;
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const PARTITIONS: i32 = 16;
 const LIST: i16 = 5;
 
-/// Every way on which a batch is decompressed: what a topic asks, and what makes it look inside.
+/// A topic for each setting that makes the broker decompress a batch.
 const TOPICS: [(&str, &str, &str); 7] = [
     ("plain", "compression.type", "producer"),
     ("stamped", "message.timestamp.type", "LogAppendTime"),
@@ -40,8 +40,8 @@ const TOPICS: [(&str, &str, &str); 7] = [
     ("to-none", "compression.type", "uncompressed"),
 ];
 
-/// Output above the cap is refused at the cap, what is below it is worked on in turns with others'
-/// requests, and a stored bomb is no weapon for who looks up times.
+/// Checks that decompression stops at the cap, and takes turns with other clients' requests.
+/// Lookups by time in a stored bomb must be harmless too.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
@@ -49,7 +49,7 @@ pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
     let settings = vec![
         ("broker.socket.request.max.bytes", CAP.to_string()),
         ("kafka.memory_bytes", "64MiB".into()),
-        // What is stored is no bomb's doing.
+        // Stored batches must not count as the memory of a bomb.
         ("log.unsettled_bytes", "16MiB".into()),
         ("log.tail_cache_bytes", "1MiB".into()),
         ("log.block_cache_bytes", "8MiB".into()),
@@ -86,7 +86,7 @@ pub async fn bombs(plan: &AttackPlan) -> Result<AttackReport, String> {
                     .filter(|code| **code != ErrorCode::NONE)
                     .count();
 
-                // What has the topic's codec already is stored as it came.
+                // A batch that already has the topic's codec is stored unchanged.
                 let is_walked = topic != "plain" && topic != format!("to-{codec}");
                 let is_refused = codes.iter().all(|code| *code != ErrorCode::NONE);
                 stage.report.require(
@@ -125,7 +125,7 @@ fn bomb(codec: Codec, size: usize) -> Bytes {
     builder.finish().freeze()
 }
 
-/// The bomb in as many partitions as a request of the allowed length holds.
+/// Sends the bomb to as many partitions as fit into one request.
 async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<ErrorCode>), String> {
     let fitting = i32::try_from(CAP / 2 / bomb.len()).unwrap_or(PARTITIONS);
     let data = (0..PARTITIONS.min(fitting.max(1))).map(|index| PartitionProduceData {
@@ -163,7 +163,7 @@ async fn throw(port: u16, topic: &str, bomb: &Bytes) -> Result<(Duration, Vec<Er
     Ok((took, codes.map(|partition| partition.error_code).collect()))
 }
 
-/// Asks for times within what is stored; how many questions were answered.
+/// Looks up timestamps within the stored batches, and returns the number of answered lookups.
 async fn look_up(port: u16) -> Result<usize, String> {
     let failed = |e: io::Error| format!("look up times: {e}");
     let mut socket = RawConnection::connect(port).await.map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Row 18: more connections than are allowed, and connections without end.
+//! Opens more connections than are allowed, and then a flood of short ones.
 //!
 //! It opens 50,000 connections where 8,000 are allowed, and then 200,000 that greet and leave.
 
@@ -14,11 +14,12 @@ use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(10);
 const ATTACKERS: usize = 32;
-/// A connection's share, for it asks for little, and what the process takes beside it.
+/// The memory allowed per connection, which sends only small requests.
 const CONNECTION_BYTES: u64 = 64 << 10;
 const OTHER_BYTES: u64 = 160 << 20;
 
-/// The accept limit holds and what is above it is counted; HTTP and who is connected are served.
+/// Checks that the connection limit holds, and that refusals are counted. HTTP and connected
+/// clients must still be served.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
@@ -71,7 +72,7 @@ pub async fn flood(plan: &AttackPlan) -> Result<AttackReport, String> {
     stage.finish().await
 }
 
-/// Connects so often, and keeps what the broker answers on.
+/// Opens connections, and keeps those on which the broker responds.
 async fn hold(port: u16, count: usize) -> Result<Vec<RawConnection>, String> {
     let mut attacks = JoinSet::new();
     for attacker in 0..ATTACKERS {
@@ -95,7 +96,7 @@ async fn hold(port: u16, count: usize) -> Result<Vec<RawConnection>, String> {
     Ok(held)
 }
 
-/// A connection that was asked for its versions, and answered.
+/// Returns a connection on which the broker has responded to ApiVersions.
 async fn greet(port: u16) -> io::Result<RawConnection> {
     let mut socket = timeout(ANSWER_WAIT, RawConnection::connect(port)).await??;
     let request = ApiVersionsRequest::default();
@@ -104,7 +105,7 @@ async fn greet(port: u16) -> io::Result<RawConnection> {
     Ok(socket)
 }
 
-/// Connects, greets and closes, from many sides.
+/// Connects, sends ApiVersions and closes, from many tasks at once.
 async fn shake(stage: &Testbed, wanted: usize) -> Result<u64, String> {
     let port = stage.kafka_port();
     let mut attacks = JoinSet::new();

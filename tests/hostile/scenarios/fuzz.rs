@@ -1,4 +1,4 @@
-//! Row 20, live: mutations of valid requests against the running broker.
+//! Sends mutations of valid requests to the running broker.
 //!
 //! Eight connections send 2,000,000 mutants of batches and of every version of every served API.
 //! Four send half as many native frames.
@@ -27,15 +27,15 @@ use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 const TOPIC: &str = "fuzzed";
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ATTACKERS: u64 = 8;
-/// A request that waits for records may wait long: then the connection is left.
+/// The wait for a response before the connection is dropped. A mutated fetch may wait for long.
 pub(super) const ANSWER_WAIT: Duration = Duration::from_millis(300);
-/// Beside what the process had: topics that mutants make, their records, and pools.
+/// The allowed memory growth: the topics that mutants create, their records, and pools.
 const GROWTH_MAX: u64 = 512 << 20;
 
-/// Requests without their length, and for each a name.
+/// Valid requests, without their length prefixes.
 type Seeds = Vec<Vec<u8>>;
 
-/// What one attacker saw.
+/// The results of one attacker.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Seen {
     pub(super) frames: u64,
@@ -44,7 +44,7 @@ pub(super) struct Seen {
     pub(super) waited: u64,
 }
 
-/// The broker survives whatever stands in a frame, and serves others meanwhile.
+/// Checks that the broker survives any frame, and serves other clients meanwhile.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
@@ -109,8 +109,8 @@ pub async fn fuzz(plan: &AttackPlan) -> Result<AttackReport, String> {
     stage.finish().await
 }
 
-/// Every version of every API that the broker names, from the corpus of the codec, and requests
-/// that find something; how many APIs there are.
+/// Returns the seeds and the number of APIs. The seeds are the codec's corpus for each advertised
+/// API version, plus requests for data that exists.
 async fn seeds(port: u16) -> Result<(Seeds, usize), String> {
     let failed = |e: io::Error| format!("ask for versions: {e}");
     let mut socket = RawConnection::connect(port).await.map_err(failed)?;
@@ -175,7 +175,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
 
         let asked = async {
             open.write(&mutant).await?;
-            // Its answer comes behind the mutant's, if there is one.
+            // The response to this request follows the mutant's, if there is one.
             open.write(&encode_request(
                 0,
                 0x7fff_0000,
@@ -207,7 +207,7 @@ async fn attack(port: u16, seeds: Seeds, seed: u64, frames: u64) -> Result<Seen,
     Ok(seen)
 }
 
-/// A frame whose length is right, so that what is inside is looked at.
+/// Builds a mutated frame with a correct length, so that the broker decodes its contents.
 fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
     let pick = |random: &mut Random| {
         let at = usize::try_from(random.below(seeds.len() as u64)).unwrap_or(0);
@@ -254,7 +254,7 @@ fn mutant(random: &mut Random, seeds: &Seeds) -> Vec<u8> {
     [&length.to_be_bytes()[..], &bytes].concat()
 }
 
-/// Records, header or both are changed, and the checksum is right again most of the time.
+/// Mutates a batch's records, its header or both, and usually corrects the checksum.
 fn mutated_batch(random: &mut Random) -> Bytes {
     let codecs = Codec::ALL;
     let at = usize::try_from(random.below(codecs.len() as u64)).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! TLS handshakes without end, handshakes that never end, and ones that are none.
+//! Abandoned, stalled and malformed TLS handshakes.
 //!
 //! For 20 s, 64 clients send a hello and leave. The report has the healthy client's p99 before and
 //! during that. Then every port gets mutants of the hello, and 600 handshakes stall.
@@ -20,7 +20,7 @@ use crate::{AttackPlan, AttackReport, ClientStats, RawConnection, Testbed, tls};
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
 const ATTACKERS: usize = 64;
-/// More than one address may have unfinished.
+/// A number above the limit on unfinished handshakes per address.
 const STALLED: usize = 600;
 const GROWTH_MAX: u64 = 192 << 20;
 
@@ -49,7 +49,7 @@ pub async fn handshakes(plan: &AttackPlan) -> Result<AttackReport, String> {
     let bytes = Arc::clone(&hello);
     let flooding = tokio::task::spawn_blocking(move || flood(port, &bytes, phase));
     pause(phase / 2).await;
-    // HTTP shakes hands on the same thread.
+    // The same thread computes the handshakes of HTTP.
     let (_, http) = stage.probe_http().await?;
     let answered = flooding.await.map_err(|e| e.to_string())??;
     let during = stage.check_latency(LATENCY_MAX);
@@ -110,8 +110,8 @@ fn hello(port: u16) -> Result<Vec<u8>, String> {
     Ok(hello)
 }
 
-/// On a thread of its own, so that the healthy client's task doesn't wait behind the attackers'.
-/// Gives how many hellos were answered.
+/// Sends hellos from a separate thread, so that the attackers don't delay the healthy client's
+/// task. Returns the number of responses.
 fn flood(port: u16, hello: &Arc<Vec<u8>>, duration: Duration) -> Result<u64, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -144,8 +144,8 @@ async fn greet(port: u16, hello: &[u8]) -> io::Result<usize> {
     socket.read(&mut [0]).await
 }
 
-/// Sends each of these over a connection of its own, and nothing more. Gives how many stay open for
-/// `bound`.
+/// Sends each message over its own connection, and nothing more. Returns the number of connections
+/// that stay open for `bound`.
 async fn stall(
     port: u16,
     starts: impl Iterator<Item = Vec<u8>>,

@@ -1,5 +1,4 @@
-//! Row 21, the other half: lengths that are allowed, and never filled; and requests that hold what
-//! they took for as long as they are allowed to.
+//! Ties up request memory with frames that are announced and never sent, and with long polls.
 //!
 //! Eight clients announce 95 MiB and send nothing, and 800 poll for minutes. Requests of 200 KiB
 //! must still pass.
@@ -23,17 +22,17 @@ use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const TOPIC: &str = "large";
 const EMPTY: &str = "empty";
-/// Just below the largest request that is taken.
+/// A length just below the limit for a request.
 const PROMISED_BYTES: u32 = 95 << 20;
 const BATCH_BYTES: usize = 200 << 10;
-/// What 840 connections may hold for themselves.
+/// The memory allowed for 840 connections.
 const GROWTH_MAX: u64 = 256 << 20;
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 /// A large request waits until those that stall have been closed, twice at worst.
 const LARGE_MAX: Duration = Duration::from_secs(15);
 
-/// Frames that are announced and do not come take no memory, and hold up those who need the same
-/// pool for seconds at most; polls that wait hold up nobody.
+/// Checks that announced frames take no memory until they arrive, and delay other users of their
+/// pool for seconds at most. Long polls must delay no client.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
@@ -79,13 +78,13 @@ pub async fn hoarders(plan: &AttackPlan) -> Result<AttackReport, String> {
     stage.check_memory(before + GROWTH_MAX)?;
     stage.check_latency(LATENCY_MAX);
 
-    // Nobody may listen any more.
+    // All receivers may be gone.
     let _ = stop.send(true);
     attacks.abort_all();
     stage.finish().await
 }
 
-/// A large request of which no more than the header is sent.
+/// Builds only the header of a large request.
 fn announced() -> Vec<u8> {
     let mut begin = PROMISED_BYTES.to_be_bytes().to_vec();
     begin.extend(ApiKey::Produce.number().to_be_bytes());
@@ -93,8 +92,8 @@ fn announced() -> Vec<u8> {
     begin
 }
 
-/// Polls of minutes for what never comes: for one partition, for many, for much at once; and one
-/// with large requests behind it.
+/// Builds fetches that wait minutes for records: for one partition, for many, and for many bytes.
+/// One more is followed by large requests.
 fn polls() -> [Vec<u8>; 4] {
     let poll = |partitions: usize, bytes_min| {
         let mut poll = fetch_request(EMPTY, 0, 0, 8 << 20);
@@ -125,15 +124,15 @@ fn polls() -> [Vec<u8>; 4] {
     [poll(1, 1), poll(2_000, 1), poll(1, 1 << 20), behind]
 }
 
-/// Sends these bytes and no more, and comes back when it is answered or closed.
+/// Sends only these bytes, and reconnects after a response or a close.
 async fn hoard(port: u16, bytes: Vec<u8>, stopped: watch::Receiver<bool>) {
     while !*stopped.borrow() {
         if let Ok(mut socket) = RawConnection::connect(port).await {
-            // Not all of it may be read.
+            // The broker may not read all bytes.
             let _ = timeout(Duration::from_secs(5), socket.write(&bytes)).await;
             let _ = timeout(Duration::from_secs(600), socket.read_frame()).await;
         }
-        // An attacker that does not spin.
+        // Avoid a busy loop.
         pause(Duration::from_millis(50)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Row 21: lengths and counts that promise more than there is.
+//! Lengths and counts that announce more data than follows.
 //!
 //! It sends lengths of 2 GiB and below 0, counts beyond the frame, 20 million tags, cut requests
 //! and other protocols.
@@ -14,10 +14,10 @@ use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const CLOSE_WAIT: Duration = Duration::from_secs(10);
 const LATENCY_MAX: Duration = Duration::from_secs(2);
-/// What the attack may add; 20 connections hold 64 KiB each.
+/// The allowed memory growth. The 20 connections hold 64 KiB each.
 const GROWTH_MAX: u64 = 16 << 20;
 
-/// Nothing of this is a request: each is refused with a close before memory is taken for it.
+/// Checks that each invalid frame closes its connection before memory is reserved for it.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
@@ -66,7 +66,7 @@ async fn attack(stage: &mut Testbed, port: u16, name: &str, bytes: &[u8]) -> Res
     Ok(())
 }
 
-/// Lengths that no request has, frames that are whole and wrong, and one that is cut.
+/// Builds invalid lengths, complete but malformed frames, and one truncated frame.
 fn forged() -> Vec<(&'static str, Vec<u8>)> {
     let mut valid = encode_request(FETCH_VERSION, 1, &fetch_request("none", 0, 0, 1));
     valid.truncate(valid.len() - 3);

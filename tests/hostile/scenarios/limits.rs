@@ -1,4 +1,4 @@
-//! Row 24: few descriptors, little memory to lock, and a cgroup.
+//! Low limits on file descriptors, locked memory and a cgroup's memory.
 //!
 //! Locked memory is 64 KiB or 0. Limits of 512 and 1,024 descriptors meet 2,048 connections, while
 //! 200 topics fill segments. A cgroup of 640 MiB meets 3,000 slow consumers, with small budgets and
@@ -28,14 +28,14 @@ use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const LATENCY_MAX: Duration = Duration::from_secs(3);
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
-/// The least that a start accepts.
+/// The lowest descriptor limit that a start accepts.
 const DESCRIPTORS: u32 = 1024;
 const CGROUP_BYTES: u64 = 640 << 20;
 const TOPIC: &str = "read";
 const BATCH_BYTES: usize = 500 << 10;
 
-/// Too little is refused at the start, in words that say what is missing; what is enough for a
-/// start is never exceeded, whatever clients do: they are refused, and nothing ends.
+/// Checks that a start refuses a limit that is too low, and names it. A running broker must refuse
+/// clients rather than exceed a limit or exit.
 ///
 /// # Errors
 /// If a broker does not start, or the attack cannot be carried out.
@@ -49,7 +49,7 @@ pub async fn limits(plan: &AttackPlan) -> Result<AttackReport, String> {
     Ok(report)
 }
 
-/// The broker, behind a shell that lowers a limit first.
+/// Returns a setup that starts the broker from a shell, which lowers a limit first.
 fn limited(
     plan: &AttackPlan,
     settings: BrokerSettings,
@@ -71,7 +71,7 @@ fn limited(
     Ok(setup)
 }
 
-/// The start fails, and says these words.
+/// Checks that the start fails with these words in its message.
 async fn refused(
     report: &mut AttackReport,
     setup: &BrokerSetup,
@@ -90,7 +90,7 @@ async fn refused(
     Ok(())
 }
 
-/// One runtime says what it lacks; the other needs none.
+/// Checks that glommio reports a lack of locked memory, and that the default runtime needs none.
 async fn memlock(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
     let settings = vec![("runtime", "glommio".into())];
     let setup = limited(plan, settings, "ulimit -l 64")?;
@@ -105,7 +105,7 @@ async fn memlock(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), Str
     Ok(())
 }
 
-/// More clients than there are descriptors for, while segments are made and read.
+/// Connects more clients than there are descriptors, while segments are created and read.
 async fn descriptors(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
     let few = limited(plan, BrokerSettings::new(), "ulimit -n 512")?;
     refused(report, &few, "may open 512 files").await?;
@@ -198,7 +198,7 @@ async fn write_files(socket: &mut RawConnection, topic: &str) -> io::Result<()> 
     }
 }
 
-/// A client that has been answered; None if it was refused.
+/// Returns a connection on which the broker has responded, or `None` if it was refused.
 async fn greet(port: u16) -> io::Result<Option<RawConnection>> {
     let mut socket = RawConnection::connect(port).await?;
     let request = ApiVersionsRequest::default();
@@ -208,14 +208,14 @@ async fn greet(port: u16) -> io::Result<Option<RawConnection>> {
         .then_some(socket))
 }
 
-/// A memory cgroup of our own. Dropped, it is removed.
+/// A memory cgroup for the broker, which is removed on drop.
 struct Cgroup {
     dir: PathBuf,
     is_second: bool,
 }
 
 impl Cgroup {
-    /// None where there is none that we may make.
+    /// Creates the cgroup, or returns `None` if the host doesn't allow that.
     fn create(name: &str, bytes: u64) -> Option<Self> {
         let roots = [
             ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", false),
@@ -235,7 +235,7 @@ impl Cgroup {
         })
     }
 
-    /// How often the kernel has killed a process of it.
+    /// Returns how often the kernel has killed a process of the cgroup.
     fn kills(&self) -> Option<u64> {
         let file = if self.is_second {
             "memory.events"
@@ -256,7 +256,7 @@ impl Drop for Cgroup {
     }
 }
 
-/// Slow consumers, as many as are let in, in a group that has room for the budgets and little more.
+/// Runs as many slow consumers as the broker accepts, in a cgroup that barely fits its budgets.
 async fn cgroup(plan: &AttackPlan, report: &mut AttackReport) -> Result<(), String> {
     let name = format!("corelog-hostile-{}", plan.port);
     let Some(cgroup) = Cgroup::create(&name, CGROUP_BYTES) else {
@@ -316,7 +316,7 @@ async fn read_slowly(
     report.require(kills == 0, format_args!("the kernel killed {kills} times"));
     stage.check_latency(LATENCY_MAX);
 
-    // Nobody may listen any more.
+    // All receivers may be gone.
     let _ = stop.send(true);
     while readers.join_next().await.is_some() {}
     report.merge(&stage.finish().await?);

@@ -1,4 +1,4 @@
-//! One file a scenario, or a few that belong together.
+//! The scenarios, with one file per scenario or family of scenarios.
 
 mod bombs;
 mod flood;

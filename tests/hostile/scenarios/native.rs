@@ -16,7 +16,7 @@ use super::fuzz::{ANSWER_WAIT, Seen};
 use crate::RawConnection;
 use crate::request::single_record_batch;
 
-/// The correlation id of the question whose answer comes behind a mutant's.
+/// The correlation id of the probe request that follows each mutant.
 const LAST: u64 = u64::MAX;
 const LIMITS: NativeFrameLimits = NativeFrameLimits {
     meta_bytes_max: META_BYTES_MAX,
@@ -39,7 +39,7 @@ fn hello(correlation: u64) -> Vec<u8> {
     frame(correlation, &hello, Vec::new())
 }
 
-/// One that is valid, longer than its header.
+/// Builds a valid frame that is longer than its header.
 pub(super) fn request() -> Vec<u8> {
     hello(1)
 }
@@ -211,7 +211,7 @@ fn of_transactions() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Frames that no request is: each is refused with a close before memory is taken for it.
+/// Builds invalid frames. Each must close the connection before memory is reserved for it.
 pub(super) fn forged() -> Vec<(&'static str, Vec<u8>)> {
     let with = |at: usize, bytes: &[u8]| {
         let mut header = request()[..HEADER_BYTES].to_vec();
@@ -263,7 +263,7 @@ async fn answer(socket: &mut RawConnection, left: &mut Vec<u8>) -> io::Result<Na
     }
 }
 
-/// Sends mutants, and behind each a question that is answered if the connection still stands.
+/// Sends mutants, each followed by a probe request that shows whether the connection is open.
 pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, String> {
     let mut random = Random::new(seed);
     let valid = [valid(), of_groups(), of_transactions()].concat();
@@ -309,7 +309,7 @@ pub(super) async fn attack(port: u16, seed: u64, frames: u64) -> Result<Seen, St
     Ok(seen)
 }
 
-/// Most have a checksum that is right, so that what is inside is looked at.
+/// Builds a mutated frame. Most have a correct checksum, so that the broker decodes their contents.
 fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
     let pick = |random: &mut Random| {
         let at = usize::try_from(random.below(valid.len() as u64)).unwrap_or(0);
@@ -329,7 +329,7 @@ fn mutant(random: &mut Random, valid: &[Vec<u8>]) -> Vec<u8> {
         frame[place] ^= 1 << random.below(8);
     }
 
-    // What is promised is sent, unless it is much: a broker that waits for the rest tells nothing.
+    // Send the announced length unless it is large. A broker that waits for the rest tests nothing.
     if let Ok(header) = NativeHeader::parse(&frame, LIMITS)
         && header.frame_bytes() <= PADDED_BYTES_MAX
     {

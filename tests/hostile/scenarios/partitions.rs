@@ -1,4 +1,4 @@
-//! Row 23: many partitions, made, written to, started again and read.
+//! Creates many partitions, writes to them, and reads them after a restart.
 //!
 //! Each of 10,000 and of 50,000 partitions must return its record after a SIGKILL.
 
@@ -20,23 +20,23 @@ use crate::request::{
 use crate::testbed::{BrokerSettings, create_topic, prepare_broker};
 use crate::{AttackPlan, AttackReport, HealthyClient, ProcessMonitor, RawConnection, Testbed};
 
-/// A topic's; more topics are made until there are enough.
+/// The number of partitions per topic.
 const TOPIC_PARTITIONS: i32 = 5_000;
-/// Of one request.
+/// The number of partitions per request.
 const REQUEST_PARTITIONS: i32 = 500;
-/// Of a start after a kill.
+/// The time limit for a start after a kill.
 const READY_MAX: Duration = Duration::from_secs(60);
 const LATENCY_MAX: Duration = Duration::from_secs(10);
-/// What a partition may take in memory, with its one record.
+/// The memory allowed per partition, with its one record.
 const PARTITION_BYTES: u64 = 24 << 10;
 const BASE_BYTES: u64 = 512 << 20;
 const DESCRIPTORS_MAX: u64 = 8_000;
 
-/// Time, memory and descriptors of a start grow with the number of partitions and stay small, and
-/// every partition takes a record and gives it back after a kill.
+/// Checks that a start's time, memory and descriptors stay small with many partitions. Every
+/// partition must accept a record, and return it after a kill.
 ///
 /// # Errors
-/// If they cannot be made, or the broker does not start again.
+/// If the partitions can't be created, or the broker does not restart.
 pub async fn partitions(plan: &AttackPlan) -> Result<AttackReport, String> {
     let counts: Vec<i32> = plan.pick(vec![1_000], vec![10_000, 50_000]);
     let mut report = AttackReport::new("partitions");
@@ -48,7 +48,7 @@ pub async fn partitions(plan: &AttackPlan) -> Result<AttackReport, String> {
     Ok(report)
 }
 
-/// Of each request: a topic, and a range of its partitions.
+/// Returns the topic and the range of partitions for each request.
 fn ranges(count: i32) -> Vec<(String, i32, i32)> {
     let mut ranges = Vec::new();
     let mut left = count;
@@ -116,7 +116,7 @@ async fn measure(
     Ok(report)
 }
 
-/// A record to each of these partitions.
+/// Writes one record to each of these partitions.
 async fn write(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io::Result<()> {
     let data = (from..to).map(|index| PartitionProduceData {
         index,
@@ -152,7 +152,7 @@ fn value(topic: &str, index: i32) -> Bytes {
     single_record_batch(Codec::None, format!("{topic} {index}").as_bytes())
 }
 
-/// How many of these partitions give their record back.
+/// Counts the partitions that return their record.
 async fn read(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io::Result<i32> {
     let mut request = fetch_request(topic, 0, 0, 8 << 20);
     let partitions = (from..to).map(|partition| FetchPartition {
@@ -184,7 +184,7 @@ async fn read(socket: &mut RawConnection, topic: &str, from: i32, to: i32) -> io
     Ok(i32::try_from(whole.count()).unwrap_or(i32::MAX))
 }
 
-/// After the kill: how long until it serves, and what that takes; then all is read.
+/// Restarts the killed broker, measures its time and resources, and reads all partitions.
 async fn restart(
     plan: &AttackPlan,
     setup: &BrokerSetup,

@@ -1,4 +1,4 @@
-//! Row 19: requests that never end, on every port.
+//! Requests that never end, on every port.
 //!
 //! Each kind of half-sent length, header or request gets 1,000 connections, which then send one
 //! byte every ten seconds.
@@ -13,13 +13,13 @@ use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
 const LATENCY_MAX: Duration = Duration::from_secs(2);
 
-/// A begun request that is fed a byte now and then is closed by its deadline, at every port, and
-/// nobody else notices.
+/// Checks that each listener closes a trickling request at its deadline, and that other clients are
+/// not affected.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
 pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
-    // The long one obeys the defaults, which are those of `docs/reference/settings.md`.
+    // The long run uses the defaults of `docs/reference/settings.md`.
     let (wait, every) = plan.pick((2, 300), (30, 10_000));
     let settings = vec![
         ("kafka.request_wait_seconds", wait.to_string()),
@@ -43,7 +43,7 @@ pub async fn slow_loris(plan: &AttackPlan) -> Result<AttackReport, String> {
 
     let (_, http) = stage.probe_http().await?;
 
-    // The sweep is late by a second at most, and what it goes by by another; the machine is busy.
+    // The sweep and its clock may each be a second late, and the machine may be busy.
     let bound = Duration::from_secs(wait + 10);
     let mut slowest = Duration::ZERO;
     let mut closed = 0;
@@ -80,7 +80,7 @@ enum Listener {
     Native,
 }
 
-/// What is sent at once; then it drips.
+/// Returns the starts of requests, which are sent at once before the rest trickles in.
 fn beginnings() -> Vec<(&'static str, Listener, Vec<u8>)> {
     let metadata = [0, 0, 0, 60, 0, 3, 0, 1, 0, 0, 0, 1];
     vec![
@@ -105,13 +105,13 @@ fn beginnings() -> Vec<(&'static str, Listener, Vec<u8>)> {
     ]
 }
 
-/// Feeds a byte at a time until the broker closes; how long that took.
+/// Sends one byte at a time until the broker closes the connection, and returns the time taken.
 async fn feed(port: u16, begin: Vec<u8>, every: Duration) -> io::Result<Duration> {
     let began = Instant::now();
     let mut socket = RawConnection::connect(port).await?;
     socket.write(&begin).await?;
 
-    // At most as many bytes as the length has that was promised.
+    // Send no more bytes than were announced.
     let mut drops = 0;
     while !socket.is_closed_within(every).await {
         if drops < 40 && socket.write(b"0").await.is_err() {

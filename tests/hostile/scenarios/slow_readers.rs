@@ -1,4 +1,4 @@
-//! Row 17: consumers that ask for much and read a byte a second.
+//! Consumers that request large responses, and read one byte per second.
 //!
 //! For 120 s, 1,000 consumers each request up to 8 MiB 100 times, and come back after 12 s.
 
@@ -20,7 +20,7 @@ use crate::socket::encode_request;
 use crate::testbed::create_topic;
 use crate::{AttackPlan, AttackReport, RawConnection, Testbed};
 
-/// Topics, the size of their batches, and how much is asked for at once.
+/// Each topic's name, batch size and fetch size.
 const TOPICS: [(&str, usize, i32); 3] = [
     ("large", 900 << 10, 8 << 20),
     ("small", 16 << 10, 8 << 20),
@@ -28,20 +28,20 @@ const TOPICS: [(&str, usize, i32); 3] = [
 ];
 const CONNECTION_SECONDS: u32 = 12;
 const LATENCY_MAX: Duration = Duration::from_secs(3);
-/// The quarter of a core's `kafka.memory_bytes` that responses may take; reads from the disk that
-/// are under way, 32 of 2 MiB; and the log's caches with what is not yet in segments, and the
-/// allocator's. When reads had no turns, 300 readers took 150 MiB more than this.
+/// The memory allowed for pools. Responses may take a quarter of a core's `kafka.memory_bytes`, and
+/// 32 disk reads take 2 MiB each. The rest is for the log's caches, unsettled entries and the
+/// allocator. Without a limit on concurrent reads, 300 readers exceed this by 150 MiB.
 const POOLS: u64 = (64 + 64 + 128) << 20;
-/// A connection's own.
+/// The private memory of one connection.
 const CONNECTION_BYTES: u64 = 192 << 10;
 
-/// What slow consumers have not read is bounded by the door's pool, not by their number, and does
-/// not slow others.
+/// Checks that the listener's pool bounds unread responses, however many slow consumers there are.
+/// Other clients must not slow down.
 ///
 /// # Errors
 /// If the attack cannot be carried out.
 pub async fn slow_readers(plan: &AttackPlan) -> Result<AttackReport, String> {
-    // Small caches, so that what is read comes from the disk and is nobody else's memory.
+    // With small caches, responses come from the disk and share no memory with a cache.
     let settings = vec![
         ("log.tail_cache_bytes", "1MiB".into()),
         ("log.block_cache_bytes", "8MiB".into()),
@@ -84,13 +84,13 @@ pub async fn slow_readers(plan: &AttackPlan) -> Result<AttackReport, String> {
     stage.check_memory(before + POOLS + readers_bytes)?;
     stage.check_latency(LATENCY_MAX);
 
-    // Nobody may listen any more.
+    // All receivers may be gone.
     let _ = stop.send(true);
     while readers.join_next().await.is_some() {}
     stage.finish().await
 }
 
-/// Batches that do not compress, of one record each.
+/// Writes incompressible batches of one record each.
 pub(super) async fn fill(
     port: u16,
     topic: &str,
@@ -117,8 +117,8 @@ pub(super) async fn fill(
     Ok(())
 }
 
-/// Asks many times at once, reads a byte a second, and comes back when it is closed, and at the
-/// latest when it may have been: what the kernel still holds for it lasts for hours.
+/// Pipelines many fetches, and reads one byte per second. Reconnects once the broker may have
+/// closed the connection, because the bytes in the kernel would hide a close for hours.
 pub(super) async fn read(
     port: u16,
     request: FetchRequest<'static>,

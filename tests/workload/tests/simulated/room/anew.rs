@@ -1,9 +1,9 @@
-//! A log begins anew, and its node ends meanwhile.
+//! A node crashes while its log installs a snapshot.
 
 use super::*;
 
-/// Until a log of several segments is about to begin anew, and the first file of the new one is
-/// there. `has_lost_state`: others may need the old one for longer.
+/// Starts to install a snapshot over a log of several segments, and returns once the new log's
+/// first file exists. With `has_lost_state`, other replicas may need the old log for longer.
 async fn begins_anew(stage: &Stage, has_lost_state: bool) {
     let life = open_segments(stage).await;
     let log = life.log.clone();
@@ -25,7 +25,8 @@ async fn begins_anew(stage: &Stage, has_lost_state: bool) {
     }
 }
 
-/// Killed while a log begins anew: the old one counts, or the new one, wherever it lies.
+/// After a kill during the installation, either the old or the new log counts, wherever its files
+/// are.
 #[test]
 fn what_is_salvaged_is_what_a_start_finds() {
     for seed in 0..60 {
@@ -43,8 +44,8 @@ fn what_is_salvaged_is_what_a_start_finds() {
     }
 }
 
-/// Killed while a log begins anew, before the journal that says so was flushed. Then a start has
-/// put the new log in the old one's place, and the power goes: one of the two is there, whole.
+/// The node is killed before the journal has flushed the installation. The next start replaces the
+/// old log, and then loses power. One of the two logs must be complete.
 #[test]
 fn a_start_that_loses_power_leaves_one_log_whole() {
     for seed in 0..200 {
@@ -68,7 +69,7 @@ fn a_start_that_loses_power_leaves_one_log_whole() {
     }
 }
 
-/// Stopped at any time while a log begins anew, and while the next start goes on with it.
+/// The node stops at any time during the installation, and while the next start continues it.
 #[test]
 fn what_a_log_gives_up_is_there_after_a_crash() {
     for seed in 0..100 {
@@ -98,7 +99,7 @@ fn what_a_log_gives_up_is_there_after_a_crash() {
     }
 }
 
-/// A log that has begun anew and needs the one before no more, once it is told so.
+/// Returns a log that has installed a snapshot, and keeps its former log until that is released.
 async fn with_former(stage: &Stage) -> Life {
     begins_anew(stage, true).await;
     stage.driver.sleep(Duration::from_secs(1)).await;
@@ -119,7 +120,7 @@ fn former_files(stage: &Stage) -> usize {
     files.iter().filter(is_former).count()
 }
 
-/// As with a quota. New records matter more than what others may lack.
+/// A disk quota has this effect. New records matter more than those that other replicas may lack.
 #[test]
 fn a_former_log_goes_where_the_disk_only_seems_to_have_room() {
     run(1, |stage, _| async move {
@@ -143,7 +144,7 @@ fn a_former_log_goes_where_the_disk_only_seems_to_have_room() {
     });
 }
 
-/// How many batches, and which offsets they have.
+/// Returns the number of salvaged batches, and their offsets.
 async fn salvaged(stage: &Stage, out: &'static str) -> (u64, Range<Offset>) {
     let rt = stage.host.runtime(CoreId(0));
     let data = Path::new("/data");

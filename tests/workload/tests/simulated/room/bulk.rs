@@ -1,4 +1,4 @@
-//! Which batches go around the journal, with the default limits, and what that costs.
+//! Tests which batches bypass the journal with the default limits, and at what cost.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::*;
 
 const LARGE: usize = 100_000;
 
-/// Groups that get one batch at a time. What is persisted is committed at once.
+/// Appends one batch at a time to its groups, and commits persisted entries at once.
 #[derive(Clone)]
 struct Producer {
     rt: Runtime,
@@ -18,7 +18,7 @@ struct Producer {
 }
 
 impl Producer {
-    /// A log with so many groups, from [`GROUP`] on.
+    /// Opens a log with this number of groups, numbered from [`GROUP`].
     async fn new(rt: Runtime, groups: u64, (config, bulk): (GroupConfig, BulkOptions)) -> Self {
         let options = LogOptions {
             bulk,
@@ -58,7 +58,7 @@ impl Producer {
         }
     }
 
-    /// A batch, or for 0 bytes an entry without records.
+    /// Appends a batch, or an entry without records if `bytes` is 0.
     fn append(&self, group: GroupId, bytes: usize) -> LogIndex {
         let last = self.log.last_position(group).unwrap();
         let (kind, records, data) = match bytes {
@@ -91,7 +91,7 @@ impl Producer {
         }
     }
 
-    /// Until large batches of the first group go around the journal.
+    /// Writes until the first group's large batches bypass the journal.
     async fn warm_up(&self) {
         while self.log.core_stats().bulk_bytes_written == 0 {
             self.write(GROUP, LARGE).await;
@@ -167,7 +167,7 @@ fn one_large_batch_in_flight_is_written_once_on_request() {
     check_share(6, 1 << 30, vec![LARGE; 20], 99);
 }
 
-/// More than have their files open.
+/// There are more partitions than open segment files.
 #[test]
 fn so_it_is_in_hundreds_of_partitions() {
     check_share(250, 1 << 30, vec![LARGE; 2], 97);

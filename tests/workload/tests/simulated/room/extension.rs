@@ -1,5 +1,5 @@
-//! New journal files: large frames extend them without zeros, and small frames hardly feel the
-//! zeros.
+//! New journal files. Large frames extend them without zeros, and prewriting zeros hardly delays
+//! small frames.
 
 use corelog_log::DiskUsers;
 use corelog_sim::Bandwidth;
@@ -25,7 +25,7 @@ async fn open_new(stage: &Stage, file_mib: u64) -> Life {
     life
 }
 
-/// Appends one entry, and gives how long it took until it was flushed.
+/// Appends one entry, and returns the time until it was flushed.
 async fn write_one(stage: &Stage, life: &Life, bytes: usize) -> Duration {
     let began = stage.driver.now();
     let life = life.clone();
@@ -161,7 +161,7 @@ fn fill_disk(host: &Host, free_bytes: u64) {
     });
 }
 
-/// As with zeros ahead, what is under way is still written, and so is a vote.
+/// Accepted entries and a vote are still written, as in a prewritten file.
 #[test]
 fn a_disk_that_fills_while_frames_extend_a_file_takes_them_and_a_vote() {
     for durability in [Durability::Disk, Durability::Written] {

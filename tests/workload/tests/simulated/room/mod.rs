@@ -1,4 +1,4 @@
-//! A journal and the room that it has: full files, a full disk, and what was only in memory.
+//! A journal that is short of space: full files, a full disk, and entries that were only in memory.
 
 mod anew;
 mod bulk;
@@ -41,7 +41,7 @@ fn batch(base: Offset, bytes: usize) -> Bytes {
     builder.finish().freeze()
 }
 
-/// Files of 1 MiB; nothing is settled but for their release.
+/// Returns options with journal files of 1 MiB. Entries are settled only to release a file.
 fn options(files_max: u32) -> LogOptions {
     LogOptions {
         dir: PathBuf::from("/data"),
@@ -68,9 +68,8 @@ fn journal_files(host: &Host) -> usize {
     files.iter().filter(|(path, _)| is_journal(path)).count()
 }
 
-/// After a start nothing counts as committed until consensus has gone on, so nothing can be
-/// released: its vote and its opening entry find room all the same. Then the journal gets small
-/// again.
+/// After a start, no entry counts as committed until consensus resumes, so no file can be released.
+/// The vote and the opening entry must still fit. Then the journal shrinks again.
 #[test]
 fn a_start_with_full_journal_files_goes_on() {
     for to in [FIRST, JournalId(2)] {
@@ -109,7 +108,8 @@ fn a_start_with_full_journal_files_goes_on() {
     }
 }
 
-/// What is acknowledged from memory is written before the log is closed, however small the journal.
+/// Entries that were acknowledged from memory are written before the log closes, however small the
+/// journal is.
 #[test]
 fn closing_writes_all_that_waits() {
     run(1, |stage, _| async move {
@@ -127,7 +127,7 @@ fn closing_writes_all_that_waits() {
     });
 }
 
-/// The log start is never behind the log's end, whatever of it was only in memory.
+/// The log start never exceeds the log end, even if some entries were only in memory.
 #[test]
 fn a_log_start_survives_with_what_it_follows() {
     for seed in 0..50 {
@@ -164,7 +164,8 @@ fn a_log_start_survives_with_what_it_follows() {
     }
 }
 
-/// What was appended to be flushed is told once it is, though nobody asks for that any more.
+/// An entry that was appended with a flush is reported once it is flushed, even if the durability
+/// no longer requires that.
 #[test]
 fn a_flush_is_told_after_the_durability_has_changed() {
     run(1, |stage, _| async move {
@@ -183,8 +184,8 @@ fn a_flush_is_told_after_the_durability_has_changed() {
     });
 }
 
-/// What is on its way around the journal is in nobody else's hands, though it counts as committed
-/// once nobody asks for its flush any more.
+/// Only the bulk writer holds an entry that is bypassing the journal, although the entry counts as
+/// committed once the durability requires no flush.
 #[test]
 fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
     run(1, |stage, _| async move {
@@ -222,8 +223,7 @@ fn large_entries_whose_durability_changes_on_their_way_fence_nothing() {
     });
 }
 
-/// Entries that were cut off stay in the journal until it has what took their place, however full
-/// it is.
+/// Truncated entries stay in the journal until it has their replacements, however full it is.
 #[test]
 fn what_is_cut_off_goes_once_the_journal_says_so() {
     for seed in 0..50 {
@@ -278,14 +278,14 @@ fn what_is_cut_off_goes_once_the_journal_says_so() {
     }
 }
 
-/// A full disk leaves no trail of empty files, and writes go on once it has room.
+/// A full disk leaves no trail of empty files, and writes continue once it has space.
 #[test]
 fn a_full_disk_keeps_the_number_of_files() {
     run(1, |stage, _| async move {
         let life = stage.open(options(4), FIRST, FIRST).await;
         life.create(Durability::Disk);
 
-        // Not yet the half of the first file: the second one is made later.
+        // Fill less than half of the first file, so that the second one is created later.
         life.append(1, 20, 20 * KIB);
         let first = life.clone();
         stage.run(async move { first.persisted().await }).await;
@@ -316,7 +316,7 @@ fn a_full_disk_keeps_the_number_of_files() {
     });
 }
 
-/// A start that moves the journal to a disk without room waits for it, and no longer.
+/// A start that moves the journal on a full disk waits only until there is space.
 #[test]
 fn a_start_on_a_short_disk_goes_on_when_there_is_room() {
     run(1, |stage, _| async move {
@@ -344,7 +344,7 @@ fn a_start_on_a_short_disk_goes_on_when_there_is_room() {
     });
 }
 
-/// A follower is not asked whether it has room for what its leader has taken.
+/// A leader accepts batches without checking that its followers have memory for them.
 #[test]
 fn a_follower_takes_no_more_than_twice_its_budget() {
     run(1, |stage, _| async move {
@@ -367,7 +367,7 @@ fn a_follower_takes_no_more_than_twice_its_budget() {
         life.append(1, 10, 20 * KIB);
         assert!(!life.log.admits_follower_append(GROUP, LogIndex(30)));
 
-        // It takes the place of what it has, or is all that this group gets.
+        // An append is admitted if it replaces existing entries, or is the only one of its group.
         assert!(life.log.admits_follower_append(GROUP, LogIndex(29)));
         assert!(life.log.admits_follower_append(other, LogIndex(0)));
 
@@ -377,8 +377,8 @@ fn a_follower_takes_no_more_than_twice_its_budget() {
     });
 }
 
-/// Leaders send nothing to a replica that says it is stuck. Two nodes that need each other would
-/// wait for ever.
+/// Leaders send nothing to a replica that reports a stuck disk. Two nodes that need each other
+/// would wait forever.
 #[test]
 fn memory_that_waits_for_a_quorum_does_not_make_a_disk_stuck() {
     run(1, |stage, _| async move {
@@ -430,7 +430,7 @@ async fn open_segments(stage: &Stage) -> Life {
     life
 }
 
-/// A new log start is what frees a full disk: it needs no room for that.
+/// Advancing the log start frees a full disk, so it must need no free space.
 #[test]
 fn segments_below_the_start_go_on_a_full_disk() {
     run(1, |stage, _| async move {
@@ -451,7 +451,7 @@ fn segments_below_the_start_go_on_a_full_disk() {
     });
 }
 
-/// A process may end between a new log start and the removal of what lies below.
+/// A process may end between a new log start and the removal of the segments below it.
 #[test]
 fn segments_below_the_start_go_after_a_crash() {
     for seed in 0..20 {
@@ -474,7 +474,7 @@ fn segments_below_the_start_go_after_a_crash() {
     }
 }
 
-/// Closing waits for a slow disk as long as that makes room.
+/// Closing waits for a slow disk as long as the disk makes progress.
 #[test]
 fn closing_on_a_slow_disk_writes_all_that_waits() {
     run(1, |stage, _| async move {

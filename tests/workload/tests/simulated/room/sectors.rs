@@ -1,4 +1,4 @@
-//! Blocks that the disk does not give while a node starts.
+//! Blocks that are unreadable while a node starts.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn set_errors(stage: &Stage, ppm: u32) {
     host.disk(|disk| disk.faults.read_errors_ppm = ppm);
 }
 
-/// What is not there is missed, and the start goes on.
+/// The start reports unreadable entries as lost, and continues.
 #[test]
 fn a_start_misses_what_it_cannot_read() {
     const LAST: u64 = 30;

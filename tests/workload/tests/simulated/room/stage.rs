@@ -4,7 +4,7 @@ use corelog_rt::Runtime;
 
 use super::*;
 
-/// One node, and somebody who outlives it.
+/// One node, and a driver that outlives it.
 pub(crate) struct Stage {
     pub(crate) driver: Runtime,
     pub(crate) host: Host,
@@ -28,7 +28,7 @@ pub(crate) fn run<F: Future<Output = ()> + 'static>(
 }
 
 impl Stage {
-    /// On the node. None if that takes too long.
+    /// Runs a task on the node. Returns `None` if it times out.
     pub(crate) async fn run<T: 'static>(
         &self,
         task: impl Future<Output = T> + 'static,
@@ -62,7 +62,7 @@ impl Stage {
         scanned.await.expect("a scan ends").unwrap()
     }
 
-    /// Opens the log with what the journal `from` holds.
+    /// Opens the log with the contents of the journal `from`.
     pub(crate) async fn open(&self, options: LogOptions, from: JournalId, to: JournalId) -> Life {
         let opened = self.open_for(PATIENCE, options, from, to).await;
         opened.expect("a start ends")
@@ -94,7 +94,7 @@ impl Stage {
     }
 }
 
-/// The log of a running node. What is persisted is committed at once.
+/// The log of a running node. Persisted entries are committed at once.
 #[derive(Clone)]
 pub(crate) struct Life {
     pub(crate) rt: Runtime,
@@ -133,7 +133,7 @@ impl Life {
         created.unwrap();
     }
 
-    /// Appends so many entries; the first of a term comes with its vote.
+    /// Appends `count` entries. The first entry of a term comes with its vote.
     pub(crate) fn append(&self, term: u64, count: u64, bytes: usize) {
         self.append_to(GROUP, term, count, bytes);
     }
@@ -164,7 +164,7 @@ impl Life {
         appended.unwrap();
     }
 
-    /// The log begins behind all that there is.
+    /// Moves the log start to the log end.
     pub(crate) fn begin_at_end(&self) {
         let last = self.log.last_position(GROUP).unwrap();
         let start = LogStart {
@@ -175,7 +175,7 @@ impl Life {
         self.log.advance_log_start(GROUP, start);
     }
 
-    /// Asks for retention as the broker does, until one segment is left.
+    /// Requests retention as the broker does, until one segment is left.
     pub(crate) async fn emptied(&self) {
         let ages = RetentionTimes {
             now: TimestampMs(0),
