@@ -1,7 +1,4 @@
 //! Verifies bearer tokens, which are signed JWTs (RFC 7519).
-//!
-//! The key decides the algorithm: its `alg`, or else RS256, ES256, ES384 or EdDSA by its kind.
-//! Unsigned tokens and shared secrets never pass.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -65,6 +62,9 @@ impl TokenVerifier {
     ///
     /// No claim is read before the signature is verified. The login expires with the token, plus
     /// the clock skew.
+    ///
+    /// The key decides the algorithm: its `alg`, or else RS256, ES256, ES384 or EdDSA by its kind.
+    /// Unsigned tokens and shared secrets never pass.
     pub(crate) fn verify(&self, token: &str, now: TimestampMs) -> Result<AuthenticatedUser, Error> {
         let keys = self
             .keys

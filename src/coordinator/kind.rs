@@ -1,8 +1,4 @@
 //! The kinds of coordinators, their internal topics, and the mapping of keys to partitions.
-//!
-//! Whoever requests an internal topic, the controller takes what the request leaves open from the
-//! settings for that topic. An internal topic without a `cleanup.policy` of its own is compacted
-//! too.
 
 /// The kind of a coordinator. Each kind has its own internal topic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -23,6 +19,10 @@ impl CoordinatorKind {
     ];
 
     /// Returns the name of the internal topic that holds the state.
+    ///
+    /// The controller creates this topic compacted, and fills in whatever the request omits from
+    /// the broker's settings for the topic. An internal topic without its own `cleanup.policy` is
+    /// compacted too.
     pub fn topic(self) -> &'static str {
         match self {
             CoordinatorKind::Groups => "__consumer_offsets",

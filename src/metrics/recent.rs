@@ -1,7 +1,4 @@
 //! The metrics of one node, aggregated over the last few seconds.
-//!
-//! `corelog top` and the status page show the three slowest timed produce requests of the last 10
-//! s, up to their commit. A node names one per second, so that one stall does not fill the list.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +20,8 @@ pub struct RecentMetrics {
     /// The total latency of produce requests.
     pub produce: LatencyPercentiles,
     pub phases: ProducePhaseLatencies,
-    /// The slowest produce requests, slowest first, and at most one from each second.
+    /// The slowest timed produce requests, slowest first, for `corelog top` and the status page.
+    /// There is at most one from each second, so that one stall does not fill the list.
     pub slowest_produces: Vec<SlowProduce>,
     /// The latency of journal flushes.
     pub flush: LatencyPercentiles,

@@ -2,8 +2,6 @@
 //!
 //! A partition's leader throttles a consumer, but only the coordinator's node sees the consumer's
 //! group. So each node reports its part, and the parts are joined by principal and client id.
-//!
-//! A client counts as throttled if a quota has delayed it in five of the last ten seconds.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,6 @@
 //! Mirrors the source's ACLs (`--acls`), and finds the SCRAM users that the destination lacks.
 //!
-//! Once no topic is a mirror, all ACLs are left alone. A Deny Write on one topic from any host may
-//! be a fence. If it is withheld for that reason, `mirror status` lists it under `missing_acls`,
-//! unless the topic's note names it.
+//! Once no topic is a mirror, all ACLs are left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -367,6 +365,9 @@ impl AclListings {
     /// The topic's note can't decide this: a listing may show a fence that was lifted and erased a
     /// moment later. But a fence is recorded before it is set, so a topic whose target has never
     /// changed has none.
+    ///
+    /// A fence is a Deny Write on one topic from any host. `mirror status` lists a possible fence
+    /// that was withheld under `missing_acls`, unless the topic's note names it.
     fn may_be_fence(&self, acl: &Acl) -> bool {
         let denies_write =
             acl.permission == AclPermission::Deny && acl.operation == AclOperation::Write;

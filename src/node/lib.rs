@@ -8,7 +8,8 @@
 //! a real host needs. A module uses only those before it in this order: `data_dir`, `config`,
 //! `host`, `membership`, `security`, `metrics`, `cores`, `certificates`, `offline`.
 //!
-//! Because other threads write its files, a disk that hangs stops neither `/live` nor signals.
+//! A disk that hangs stops neither `/live` nor signals, because the housekeeping thread waits for
+//! no file I/O.
 
 // `println!` and `eprintln!` panic on a closed pipe, and a panic ends the process.
 #![deny(clippy::print_stdout, clippy::print_stderr)]

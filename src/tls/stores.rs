@@ -1,6 +1,4 @@
 //! Loads keys and certificates from the stores that Kafka's `ssl.*` settings name.
-//!
-//! A key in a PKCS12 or JKS trust store adds its own certificate, and not its chain.
 
 use std::fs::File;
 use std::io::Read;
@@ -111,6 +109,8 @@ impl StoreOptions {
 
     /// Loads the trusted certificates, or returns `None` if none are configured. Blocks on file
     /// I/O.
+    ///
+    /// A key in a PKCS12 or JKS trust store adds its own certificate, and not its chain.
     ///
     /// # Errors
     /// The same as for [`StoreOptions::load_identity`].

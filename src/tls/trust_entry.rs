@@ -2,9 +2,6 @@
 //!
 //! Only the relevant fields are decoded, because public bundles have old roots that
 //! [`crate::CertificateInfo`] can't parse.
-//!
-//! A node's start warns of each self-signed authority that has no key usage, or that has a
-//! `subjectAltName` or an extended key usage.
 
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{self, AnyRef, Decode, Encode};
@@ -35,6 +32,9 @@ pub(crate) enum TrustRole {
     /// An authority that may have been intended as one client's certificate. It is self-signed, and
     /// has either no key usage or the extensions of a client. `openssl req -x509` creates such
     /// certificates.
+    ///
+    /// A client's extensions are `subjectAltName` and the extended key usage. A starting node warns
+    /// of each such authority.
     AmbiguousAuthority,
     /// A certificate that is trusted only itself.
     EndEntity,

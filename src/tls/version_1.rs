@@ -6,7 +6,7 @@
 //! algorithms of [`version_1_provider`] remove it before they verify the issuer's signature. All
 //! checks remain those of rustls: dates, issuers, constraints and signatures.
 //!
-//! Such a leaf names no host.
+//! A leaf of version 1 has no `subjectAltName`, so it names no host.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,8 +1,5 @@
 //! A producer of large batches, which brokers write in bulk: directly to segments, bypassing the
 //! journal.
-//!
-//! It runs in every fifth round of `power`, and of the cluster scenarios that have rounds of load.
-//! The round's fault comes once a broker writes in bulk, and the report counts these rounds.
 
 use std::time::{Duration, Instant};
 
@@ -28,6 +25,9 @@ pub(crate) fn bulk_at_any_rate() -> (&'static str, String) {
 
 /// Adds a stream of large records to the load of every fifth round, starting with the second.
 /// Returns once a broker writes the stream in bulk, or after [`BULK_TIMEOUT`].
+///
+/// `power` and the cluster scenarios with rounds of load call this before the round's fault. The
+/// report counts the rounds with bulk writes.
 ///
 /// # Errors
 /// If a broker cannot be reached.

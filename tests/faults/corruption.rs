@@ -1,7 +1,5 @@
 //! Checks a changed data directory: either the corruption is reported and reads of it are refused,
 //! or no record is lost.
-//!
-//! `corelog log verify` must name exactly what is refused.
 
 use std::fmt;
 
@@ -41,6 +39,8 @@ impl fmt::Display for CorruptionVerdict {
 
 /// Runs `log verify` and a broker on the changed data directory, and compares their results with
 /// the image. `change` describes the change in the messages of anomalies.
+///
+/// `corelog log verify` must name exactly the records that the broker refuses to serve.
 pub(crate) async fn check_corruption(
     image: &DataDirImage,
     change: &str,

@@ -14,9 +14,6 @@
 //! {"us":2100,"process":7,"kind":"ok",
 //!  "op":{"poll":{"partition":0,"records":[{"offset":0,"value":4294967297}]}}}
 //! ```
-//!
-//! A storage error (56) completes as *info*, because a log that fails also returns it for batches
-//! that it has accepted.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +39,9 @@ pub enum EventKind {
     /// The operation has no effect, and will never have one.
     Fail,
     /// The result is unknown: the operation may have an effect, now or later.
+    ///
+    /// This includes KAFKA_STORAGE_ERROR, because a failing log also returns it for batches that it
+    /// has accepted.
     Info,
 }
 

@@ -1,6 +1,4 @@
 //! A global allocator that counts the allocations and live bytes of each thread.
-//!
-//! zstd's own state, some 160 KiB per thread, is allocated in C and not counted.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -10,6 +8,8 @@ use mimalloc::MiMalloc;
 
 /// Wraps mimalloc, the product's allocator, and counts allocations per thread. A test installs it
 /// as its `#[global_allocator]`.
+///
+/// zstd's own state, some 160 KiB per thread, is allocated in C and not counted.
 #[derive(Debug)]
 pub struct CountingAllocator;
 

@@ -8,9 +8,7 @@
 //! A scenario owns its data directory, its ports and the processes that it started. It observes the
 //! broker only through its sockets, its log and `/proc`.
 //!
-//! The healthy client produces a record, fetches it and requests metadata every 2 ms. `just
-//! test-timed` runs the scenarios with `--short`. With `--tls`, all listeners have TLS, and the
-//! attack runs within it.
+//! The healthy client produces a record, fetches it and requests metadata every 2 ms.
 
 mod healthy;
 mod http;

@@ -3,9 +3,8 @@
 //! Requests and responses travel as JSON. Keys may be added, but none may change its name or
 //! meaning. The requesting node applies the viewer's ACLs.
 //!
-//! Lookups need feature level 6, and wait two seconds. Their lags are the rows of which the reports
-//! have the sums. Nodes before 0.4.0 serve neither extents nor outcomes of transactions, and the
-//! page reports that.
+//! Nodes before 0.4.0 serve neither extents nor outcomes of transactions, and the status page
+//! reports that they are missing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -44,6 +43,8 @@ pub(super) enum LookupRequest {
 }
 
 /// One node's response to a lookup. Only the requested fields are filled in.
+///
+/// A node's periodic report has only the sums of these lags.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LookupResponse {
@@ -87,6 +88,8 @@ type LookupResult = Result<LookupResponse, String>;
 impl StatusService {
     /// Runs a lookup on all nodes, including this one, and gathers their responses. A node that
     /// fails is noted in the result, and does not fail the lookup.
+    ///
+    /// A lookup needs feature level 6, and waits two seconds for the responses.
     pub(super) async fn look_up(
         &self,
         image: &MetadataImage,

@@ -2,8 +2,8 @@
 //! step, so no client's commit falls between them.
 //!
 //! A plain commit with the client id `corelog-mirror`, as version 0.3.0 sends it, counts as the
-//! mirror's. The coordinator renews the mirror's offsets after an eighth of their retention. In
-//! Kafka, a failback commits them again.
+//! mirror's. The coordinator renews the mirror's offsets after an eighth of their retention.
+//! Offsets in Kafka are committed again by a failback.
 
 use corelog_base::{LeaderEpoch, MirrorRole, TimestampMs, TopicId};
 use corelog_wire::kafka::OffsetAuthor;

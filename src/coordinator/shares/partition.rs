@@ -1,8 +1,4 @@
 //! The delivery state of one share group in one partition.
-//!
-//! A fetch reports where its read began. Records that are missing from there up to its last batch
-//! were removed by compaction, so the group doesn't wait for them. Acquiring stops at the first
-//! batch of which something is left, so the group passes over no record.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -135,6 +131,9 @@ impl SharePartitionState {
 
     /// Locks available records among the batches that were read, and returns their ranges. Stops at
     /// the first batch that it does not finish, so that no record is skipped.
+    ///
+    /// The fetch reports where its read began. Compaction has removed any records that are missing
+    /// between there and the last batch, so the group doesn't wait for them.
     pub(super) fn acquire(
         &mut self,
         request: &AcquireParams,

@@ -4,7 +4,7 @@
 //! changes. Without this rule, such records would wait until their locks expire.
 //!
 //! The acknowledgement of a record's former holder still counts, unless another member has acquired
-//! the record since. For one lock duration, a refusal is NOT_LEADER_OR_FOLLOWER.
+//! the record since.
 
 use std::time::Duration;
 
@@ -36,6 +36,8 @@ impl LeaderTenure {
 
     /// Returns whether a member may have lost an unexpired lock in a change of leader or
     /// coordinator.
+    ///
+    /// During this period, a refused acknowledgement gets NOT_LEADER_OR_FOLLOWER.
     pub(super) fn is_in_grace_period(&self, now: Monotonic) -> bool {
         self.earlier_locks_end.is_some_and(|end| now < end)
     }

@@ -1,8 +1,4 @@
 //! The transaction coordinator of one partition of `__transaction_state`.
-//!
-//! A request that arrives while markers are written waits for at most 100 ms, and then gets
-//! CONCURRENT_TRANSACTIONS. When a partition's `OffsetFloor` changes, each ongoing transaction that
-//! includes the partition is aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -318,6 +314,8 @@ impl TransactionCoordinator {
 
     /// Aborts the ongoing transactions that include a recovered partition. Its leader can't request
     /// that for a transaction of which it has lost all batches.
+    ///
+    /// This runs whenever the partition's `OffsetFloor` changes.
     fn abort_in_partition(
         &mut self,
         cx: &CoordinatorEnv<'_>,

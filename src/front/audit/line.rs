@@ -1,8 +1,4 @@
 //! The format of an audit line. Programs read its JSON keys and values, so they must not change.
-//!
-//! `rule` is an ACL, `super user`, `node key` or `controller`. A refusal without it means that no
-//! ACL applies. Names and values are cut at 1,024 bytes, and a `change` at 64 KiB. A change of
-//! configs has one line per config.
 
 use std::net::SocketAddr;
 
@@ -96,7 +92,8 @@ pub(crate) struct AuditLine {
     /// The name of the resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) resource: Option<String>,
-    /// A description of the metadata change.
+    /// A description of the metadata change, truncated to 64 KiB. A change of configs has one line
+    /// per config.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) change: Option<String>,
     /// Whether the metadata change is known to have been applied.
@@ -104,7 +101,8 @@ pub(crate) struct AuditLine {
     pub(crate) outcome: Option<AuditOutcome>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verdict: Option<AuditVerdict>,
-    /// The ACL or the exemption that decided the verdict.
+    /// The ACL or the exemption that decided the verdict. The exemptions are `super user`,
+    /// `node key` and `controller`. A refusal without a rule means that no ACL applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rule: Option<String>,
     /// The reason why a login was refused, or the kind of lines that a `summed` line counts.

@@ -4,8 +4,8 @@
 //! The cores and the housekeeping thread put lines into bounded queues, and a dedicated thread
 //! writes them. No caller waits for the disk: if a queue is full, the line is dropped and counted.
 //!
-//! Health warns for ten minutes after a loss. An allowed operation whose line was dropped is
-//! written when the connection repeats it.
+//! Health warns for ten minutes after a line was dropped. If that line was for an allowed
+//! operation, it is written when the connection repeats the operation.
 //!
 //! An operation that is logged once per connection and resource is logged again after the ACLs
 //! change. Beyond about 3,000 resources, a connection gets a line per request. Each `change` is

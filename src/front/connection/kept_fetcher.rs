@@ -1,7 +1,7 @@
 //! Keeps a consumer's fetcher between its fetches, as far as there is memory for its watches.
 //!
-//! A running fetch is not charged for its watches. The limits on sessions and on the size of a
-//! waiting request bound those.
+//! A running fetch is not charged for its watches. They are bounded by the limits on sessions and
+//! on the size of a waiting request.
 
 use std::cell::Cell;
 

@@ -7,15 +7,6 @@
 //! The first core sends a snapshot of the connection, and keeps the connection itself untouched
 //! until the reply. It then either drops the connection without closing it, or continues to serve
 //! it. So exactly one core serves the connection, and each core's drain waits for its part.
-//!
-//! A connection stays if the other core is draining or has no free slot, because a move evicts no
-//! connection. It also stays if the process has no descriptor left, if it is closing, or during a
-//! SASL exchange.
-//!
-//! After a move, the login keeps its expiry, and the second core checks it for revocation. The
-//! audit log repeats no line. The limits per address and principal count the connection once
-//! throughout, and the move is not charged to the rate of new connections. Slots and memory are
-//! those of the second core.
 
 use std::rc::Weak;
 use std::time::Duration;
@@ -60,6 +51,11 @@ pub(super) struct PlannedMove {
 }
 
 /// Everything that another core needs to continue a connection.
+///
+/// After a move, the login keeps its expiry, and the second core checks it for revocation. The
+/// audit log repeats no line. The limits per address and principal count the connection once
+/// throughout, and the move is not charged to the rate of new connections. Slots and memory are
+/// those of the second core.
 pub(super) struct ConnectionSnapshot {
     pub(super) socket: PortableSocket,
     pub(super) layer: StreamLayer,
@@ -80,6 +76,10 @@ pub(super) enum MoveOutcome {
     /// The other core serves the connection. This core must neither use nor close its stream.
     Moved,
     /// This core continues to serve the connection.
+    ///
+    /// That happens if the other core is draining or has no free slot, because a move evicts no
+    /// connection. A connection also stays if the process has no descriptor left, if it is closing,
+    /// or during a SASL exchange.
     Stayed,
 }
 

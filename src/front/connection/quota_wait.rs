@@ -1,10 +1,11 @@
 //! Delays a request until its client's quotas allow it.
 //!
-//! Changing or deleting a quota ends its pauses within a second. If its client leaves, a request
-//! with `acks=0` is still stored. Any other is dropped, and not charged.
+//! Changing or deleting a quota ends its pauses within a second. If a client disconnects, its
+//! waiting request with `acks=0` is still stored. Any other request is dropped, and not charged.
 //!
-//! The node reads only 32 KiB of waiting requests. If a client leaves more behind, its connection
-//! counts until the pause is over, and the requests before its last one may be stored and charged.
+//! The node reads only 32 KiB of waiting requests. If a client disconnects with more unread, its
+//! connection counts as open until the pause is over. The requests before its last one may then be
+//! stored and charged.
 
 use std::time::Duration;
 

@@ -1,8 +1,5 @@
 //! Maps Kafka's requests to the quotas that they use, and reports throttling in responses
 //! (KIP-219).
-//!
-//! Java shows the throttle time as `produce-throttle-time-avg` and `fetch-throttle-time-avg`, and
-//! librdkafka calls `throttle_cb`.
 
 use std::time::Duration;
 
@@ -100,6 +97,9 @@ fn select_quota(session: &ClientSession, frame_start: &[u8]) -> Option<QuotaKind
 
 /// Charges an encoded response to the fetch quota if it carries records. Then sets its throttle
 /// time to the time for which the connection won't be read.
+///
+/// Java shows the throttle time as `produce-throttle-time-avg` and `fetch-throttle-time-avg`, and
+/// librdkafka calls `throttle_cb`.
 pub(super) fn charge_response(
     account: &QuotaAccount,
     now: Monotonic,

@@ -9,8 +9,8 @@
 //!
 //! On a listener with SASL, only the handler of ApiVersions sees a request before the login.
 //!
-//! A node's key passes while that node is a member. That holds on the Kafka and native listeners
-//! with SASL_SSL or `ssl.client.auth`, whatever their trust store and mapping rules.
+//! A node's key authenticates a client while that node is a member. The Kafka and native listeners
+//! with SASL_SSL or `ssl.client.auth` accept the key, whatever their trust store and mapping rules.
 
 mod http;
 mod listener;

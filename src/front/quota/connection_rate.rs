@@ -1,6 +1,4 @@
 //! The quota on the rate of new connections per address (KIP-612).
-//!
-//! Beyond the rate, a connection waits for up to a second, or is closed if that is not enough.
 
 use std::net::IpAddr;
 use std::time::Duration;

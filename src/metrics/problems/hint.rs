@@ -1,8 +1,5 @@
 //! Hints, which describe a problem and its cause in one sentence, and the delays with which they
 //! begin and end.
-//!
-//! A node has series for 100 hints of one kind, and shows people 10. A hint about a topic that the
-//! viewer may not see loses that label if it concerns a node or a group too.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +39,8 @@ pub struct Hint {
     pub message: String,
     /// The message for a viewer who may not describe `topic`. If it is `None`, such a viewer
     /// doesn't get the hint.
+    ///
+    /// A hint that also concerns a node or a group only loses its `topic` label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub without_topic: Option<String>,
 }

@@ -1,7 +1,6 @@
 //! The rules by which a node detects its own problems, and the message of each hint.
 //!
-//! A partition is compared with its topic only if the node has three replicas of that topic. Each
-//! hint needs a test that provokes it, and one in which it stays silent.
+//! Each hint needs a test that provokes it, and one in which it stays silent.
 
 use super::backlogs::{BacklogTracker, GROWTH_MINUTES};
 use super::disk::{DiskForecast, slow_flush_us};
@@ -250,6 +249,9 @@ fn detect_hot_core(node: i32, index: u16, core: &CoreUtilization) -> Option<Hint
 /// A partition is hot long before its core is, and a core that shares its CPU with other programs
 /// never looks hot. The hint has the same kind as that about a hot core, which replaces it if the
 /// load grows.
+///
+/// A partition is compared with its topic only if the node has at least three of the topic's
+/// partitions.
 fn detect_hot_partition(node: i32, index: u16, core: &CoreUtilization) -> Option<Hint> {
     let busiest = core.busiest.as_ref()?;
     let partition = busiest.partition?;

@@ -1,7 +1,4 @@
 //! The report of metrics and hints that a node sends to the other nodes.
-//!
-//! A report above 4 MiB, or from a node before 0.4.0, has no lag per topic. All lag of a group then
-//! counts as that of the topic where it lags most.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +16,9 @@ const INITIAL_ITEMS_MIN: usize = 1_024;
 const KEPT_CORES_MIN: usize = 512;
 
 /// One node's recent metrics, history and hints, as it sends them to other nodes.
+///
+/// A report that would exceed its size limit has no lag per topic, nor has one from a node before
+/// 0.4.0. A group's whole lag is then attributed to the topic where it lags most.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetricsReport {

@@ -4,8 +4,9 @@
 //! changes a role or a fence: `switch` decides what follows from a difference.
 //!
 //! The new primary's logs are read before the old one's, from the newest leaders that any broker
-//! names. Only switches compare last batches here, and look for full disks. A last gap must hide no
-//! record. A transaction counts as stuck while the last stable offset stands still.
+//! names. Only switches compare last batches here, and look for full disks. A compaction gap at the
+//! end of a log must hide no record. A transaction counts as stuck while the last stable offset
+//! stands still.
 
 mod compare;
 mod disks;

@@ -1,9 +1,8 @@
 //! The comparison report that `mirror run` sends to the leader of each topic's partition 0, where
 //! `status` reads it.
 //!
-//! Leaders keep the report in memory as JSON, also at a reversed standby. While a part of the
-//! comparison fails, the report keeps that part's last result, so `failover` still has it. `status`
-//! calls a group safe only if the result is at most 20 s old.
+//! Leaders keep the report in memory, also at a reversed standby. While a part of the comparison
+//! fails, the report keeps that part's last result for `failover`.
 
 use std::cmp::Reverse;
 
@@ -47,6 +46,8 @@ pub(crate) struct AgedDifference {
 
 /// The result of checking whether a group is safe to move. It covers all topics that one process
 /// mirrors in one direction.
+///
+/// `status` reports a group as safe only if its verdict is at most 20 s old.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct GroupVerdict {
     pub group: String,

@@ -1,7 +1,4 @@
 //! The task of one partition, which runs one session after another and concurrently sends reports.
-//!
-//! Stops for missed tombstones and for another last batch pass to the next process through the
-//! leader's report. Stops for a large batch or a small gap end with their cause.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -417,6 +414,10 @@ impl PartitionTask {
 /// Confirms a permanent stop of a partition. A stop may be based on the responses of two different
 /// leaders, so it counts only when the next session repeats it. Then it stays, because retention at
 /// the source removes the evidence.
+///
+/// The next process inherits a stop for missed tombstones or a different last batch, through the
+/// report that the leader keeps. A stop for an oversized batch, or for a gap that is too small for
+/// its abort markers, ends with its cause.
 #[derive(Default)]
 struct StopConfirmation {
     /// The stop that the last session found.

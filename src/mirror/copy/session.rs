@@ -3,11 +3,6 @@
 //!
 //! A log is truncated only across an election or a restart. Both end the session, and the next one
 //! starts by comparing the last batch. So it also notices a log that has grown back.
-//!
-//! A partition that gets no batch below the high watermark uses the slow fetcher until it has
-//! caught up. A compacted one that still gets none has a *last gap*, if a ready leader repeats that
-//! for this partition alone, and its newest timestamp lies before the gap. Reports name such a gap,
-//! and only a switch fills it.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -416,6 +411,9 @@ impl MirrorSession<'_> {
 
     /// Handles a response without batches, although the source's log continues. Either the source
     /// needs more time for the read, or compaction has removed the rest of the log.
+    ///
+    /// The partition first moves to the slow fetcher, until it has caught up. A compacted partition
+    /// that still gets no batch may end in a gap, which the reports then name.
     async fn plan_empty_tail(
         &mut self,
         raw: &RawPartitionData,
@@ -488,6 +486,9 @@ impl MirrorSession<'_> {
     /// Returns whether the source's log ends in a compaction gap. It rules out the other causes of
     /// an empty response: a new leader that is not ready, other partitions in the same fetch, and
     /// records that the leader has but doesn't deliver.
+    ///
+    /// So a ready leader must repeat the empty response for this partition alone, and the log's
+    /// newest timestamp must lie before the gap.
     async fn is_last_gap(&self, raw: &RawPartitionData) -> Result<bool, SessionError> {
         let sender = &self.engine.sender;
         let client = &sender.side.client;

@@ -2,7 +2,7 @@
 //! writes.
 //!
 //! A round waits up to 5 s for the partitions that keep up. An offset that is capped at the
-//! mirrored end has no metadata.
+//! mirrored end is committed without its metadata string.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

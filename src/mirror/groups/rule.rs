@@ -1,14 +1,12 @@
 //! Decides which offset a group gets in one partition. It does no I/O.
 //!
-//! A client's offset at the receiver is a warning, even if only its metadata differs. It blocks a
-//! switch if the sender's offset has changed after it. An offset without an author is adopted once
-//! it equals the sender's.
+//! An offset that a client has committed at the receiver causes a warning, even if only its
+//! metadata differs. It blocks a switch if the sender's offset has changed since. The mirror adopts
+//! an offset without an author once it equals the sender's.
 //!
-//! A deletion needs a response for the named partition, and two in `mirror run`. It is not repeated
-//! once clients have used the topic at the receiver.
-//!
-//! A share group without lag starts at the log's end. Otherwise its lag shows how much it has
-//! acknowledged above its start.
+//! An offset counts as deleted only if the sender omits it when the partition is requested by name.
+//! `mirror run` needs two such responses. The deletion is not mirrored once clients have used the
+//! topic at the receiver.
 
 use std::cmp::Ordering;
 
@@ -33,6 +31,9 @@ pub(super) struct OffsetPair<'a> {
 }
 
 /// A share group's lag in one partition of the sender.
+///
+/// A share group without lag starts at the log's end. Otherwise its lag shows how much it has
+/// acknowledged above its start.
 #[derive(Clone, Copy)]
 pub(super) struct ShareLag {
     /// The number of offsets up to the log's end that are not acknowledged.

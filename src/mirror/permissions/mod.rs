@@ -5,7 +5,7 @@
 //! Nothing here changes an ACL.
 //!
 //! No request reports a login's principal. So if no ACL names the mirror, a writer whose ACLs give
-//! exactly the login's operations is taken for it.
+//! exactly the login's operations is assumed to be the mirror.
 
 mod acl_index;
 mod applications;

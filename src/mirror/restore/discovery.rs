@@ -1,6 +1,4 @@
 //! Finds the topics of a prefix by the names in their footers.
-//!
-//! It reads one footer per topic. If that request fails, it tries the topic's latest upload.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -9,10 +9,8 @@
 //! | other batches, or has never had any | part of another history |
 //! | deleted or lost its batches | part of another history if it was written after this one |
 //!
-//! Batches are equal by offsets, producer and CRC. An orphan replaces a corrupt block whose
-//! checksum its batches have. In the last row, the object must have been uploaded over a minute
-//! later, or no earlier if it has a newer record. Otherwise a loss or a later upload only gets a
-//! warning with the object's key.
+//! Batches are compared by offsets, producer and CRC. An orphan replaces a corrupt block if its
+//! batches have that block's checksum.
 
 use std::collections::BTreeMap;
 
@@ -167,6 +165,10 @@ impl HistorySearch<'_> {
     }
 
     /// Returns whether an object is too new to be one that a history has deleted or lost.
+    ///
+    /// The object must have been uploaded over a minute after the history, or no earlier if it has
+    /// a newer record. Otherwise a loss or a later upload only causes a warning with the object's
+    /// key.
     fn is_written_after(&self, row: &ObjectRow, history: &PartitionHistory) -> bool {
         let delay_ms = self.objects.stored_at[&row.name]
             .0

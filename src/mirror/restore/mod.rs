@@ -4,8 +4,8 @@
 //! only reads the bucket. Its position is the mirror's log end, so it can be killed and repeated.
 //!
 //! The mirror's source cluster is called `tier-restore`, and `mirror status` lists a restored topic
-//! as promoted. Four partitions run at once, with up to 12 objects in memory. The plan takes about
-//! 100 bytes per object. A repeat compares the last batch.
+//! as promoted. The plan takes about 100 bytes of memory per object. A repeated restore compares
+//! the mirror's last batch with the bucket's.
 
 mod choice;
 mod command;

@@ -1,8 +1,4 @@
 //! Appends the history of one partition to its mirror.
-//!
-//! At a patch, each open transaction for which the patch has no marker is aborted. A skipped gap
-//! aborts the transactions that are open before it, and grows if their markers don't fit. Their
-//! records after the gap follow their real marker.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -271,6 +267,8 @@ impl<'a> RestoreSession<'a> {
 
     /// Records the gap before `fetched`, and loads the transactions that it aborts. If their
     /// markers need more offsets than the gap has, it takes those of the next batches.
+    ///
+    /// The records that these transactions have after the gap follow their real marker.
     async fn prepare_gap(&mut self, fetched: &mut RawPartitionData) -> Result<(), Error> {
         let start = self.position.end;
         if !self.restore.plan.options.skips_gaps {

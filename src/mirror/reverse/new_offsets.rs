@@ -1,8 +1,5 @@
 //! `failback --new-offsets`: copies records back to the source when their offsets cannot stay
 //! equal.
-//!
-//! A group that has read all shared records continues at its next appended one. So it passes over
-//! the records that only the source had.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -305,6 +302,9 @@ impl<'a> SourceRetries<'a> {
 }
 
 /// Maps the groups' offsets in one partition of the destination to new offsets at the source.
+///
+/// A group that has read all shared records continues at its next record among those that were
+/// appended. So the group skips the records that only the source had.
 struct OffsetTranslation {
     /// The source's offsets after the shared records, before the first append.
     unshared: Range<Offset>,

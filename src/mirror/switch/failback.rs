@@ -1,8 +1,5 @@
 //! A failback: fences promoted topics, waits until the source has their records, and makes it the
 //! primary again.
-//!
-//! If another command has made one of the topics writable meanwhile, a failback ends instead of
-//! starting over.
 
 use std::time::Duration;
 
@@ -281,6 +278,8 @@ impl SwitchCommand for GatedFailback<'_> {
             .await
     }
 
+    /// Ends the failback instead of starting over, if another command has made one of its topics
+    /// writable.
     fn check_restart(&self, before: &[TopicRecord], after: &[TopicRecord]) -> Result<(), Error> {
         before
             .iter()

@@ -1,8 +1,8 @@
 //! The fence that stops writes at the source: ACLs in Kafka, a role in corelog. The destination's
 //! topic records determine whether it is set.
 //!
-//! In Kafka, the note lists only the denials that did not exist before, and only those are removed.
-//! ACLs have no compare-and-set.
+//! In Kafka, the topic's note lists only the denials that did not exist before the fence, and only
+//! those are removed.
 //!
 //! In corelog, `fenced_by` in the source topic's note names the cluster that may lift the fence.
 
@@ -203,6 +203,8 @@ impl<'a> SourceFence<'a> {
 
     /// Creates the ACLs that the `current` records require, and deletes the other ACLs of the
     /// fences in `earlier` and `current`.
+    ///
+    /// ACLs have no compare-and-set, so the caller must read the records again afterwards.
     async fn reconcile_acls(
         self,
         earlier: &[TopicRecord],

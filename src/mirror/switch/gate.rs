@@ -1,6 +1,4 @@
 //! Decides from the comparison whether a planned switch may start, and whether it may finish.
-//!
-//! Behind the fence, a switch compares permissions only if the command was resumed.
 
 use std::time::Duration;
 
@@ -37,6 +35,8 @@ pub(super) struct SwitchGate<'a> {
     pub accept: &'a [DifferenceKind],
     /// Whether an earlier command has started on a topic, perhaps with other flags. The plan
     /// doesn't compare such a topic.
+    ///
+    /// Only a resumed switch compares permissions after fencing.
     pub is_resumed: bool,
 }
 

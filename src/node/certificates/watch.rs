@@ -1,7 +1,5 @@
 //! Watches all certificates of a node, and reports on them to the log, the metrics and the
 //! cluster's health.
-//!
-//! Changed files are read once they have not changed for a second.
 
 use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
@@ -194,6 +192,8 @@ impl CertificateWatcher {
     }
 
     /// Reloads the files that have changed, and logs each reloaded certificate.
+    ///
+    /// A file is read only after it has stayed unchanged for a second.
     pub(super) fn reload_changed(&mut self, now: TimestampMs) {
         for source in &mut self.sources {
             if source.reload_if_changed(now)

@@ -1,8 +1,5 @@
 //! The node's static broker configuration, under Kafka's names. It holds the configured values, and
 //! read-only facts such as the node's id and listeners.
-//!
-//! Only the `max.connections.per.ip.overrides` in a node's own settings may have host names, which
-//! the start resolves. For loopback, these overrides win.
 
 use std::sync::Arc;
 
@@ -37,6 +34,9 @@ pub(crate) fn auto_creates_topics_by_default(settings: &NodeSettings) -> bool {
 /// Replaces the host names in a value of `max.connections.per.ip.overrides` with their addresses.
 /// Returns the new value, and a warning for each host that was dropped because it doesn't resolve.
 /// May block on DNS.
+///
+/// Only the overrides in a node's own settings may have host names. For loopback, the node's own
+/// overrides take precedence.
 pub(crate) fn resolve_connection_overrides(value: &str) -> (String, Vec<String>) {
     let mut resolved = Vec::new();
     let mut warnings = Vec::new();

@@ -18,10 +18,7 @@
 //! The file gets the lowest version that has all fields in use. So an earlier release refuses it
 //! only if it would not understand one of them.
 //!
-//! `replaces` stays true for ever, because replicas that this directory lacks may have voted and
-//! acknowledged from the lost one. A directory with `voters` and without `node.json` has agreed to
-//! form that cluster. Afterwards the lists follow the metadata, and a failed write is repeated. The
-//! stage of TLS is here because nodes connect before they have the metadata.
+//! Once the cluster is formed, the lists of members follow the metadata. A failed write is retried.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -71,6 +68,9 @@ pub(crate) struct LocalMember {
     pub(crate) learners: Vec<ClusterMember>,
     /// Whether this directory has replaced a lost one. If so, the node may have cast votes and
     /// acknowledged entries that the directory lacks.
+    ///
+    /// The flag is never cleared, because any replica that this directory lacks may have voted from
+    /// the lost one.
     pub(crate) is_replacement: bool,
     /// The id of the new single-node cluster, while [`crate::recover()`] is in progress. The node
     /// can't start until the recovery is complete.

@@ -1,8 +1,5 @@
 //! Restricts the data directory to its owner. The directory's mode is enough for that, so the files
 //! in it keep theirs.
-//!
-//! A new data directory gets mode 700. Each start warns if other users can enter an older one, or
-//! if everybody can read a file with a key or a password.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -79,6 +76,9 @@ pub(crate) fn advise_on_access(error: Error, dir: &Path) -> Error {
 }
 
 /// Returns a warning if other users can access the files in `dir`.
+///
+/// Each start runs this check. A file with a key or a password gets a separate warning if every
+/// user can read it.
 pub(crate) fn permissions_warning(dir: &Path) -> Option<String> {
     let mode = dir.metadata().ok()?.mode() & 0o777;
     let path = dir.display();

@@ -13,7 +13,7 @@
 //! means that there is metadata on the disk: a start that then finds none must not treat the node
 //! as new. Version 1 lacks this field, because it was only written once there was metadata.
 //!
-//! A start that finds this file without `node.json` is refused.
+//! A node refuses to start if it finds `placement` without `node.json`.
 
 use std::fs;
 use std::io;

@@ -6,9 +6,6 @@
 //!
 //! The file then keeps the earlier boot id until all local replicas are repaired. So the next start
 //! detects the loss too, if this process is killed before that.
-//!
-//! A truncated file, or a system without a boot id, counts as another boot. Containers have the
-//! boot id of their machine.
 
 use std::cell::Cell;
 use std::io;
@@ -39,6 +36,9 @@ pub(crate) struct PowerLossMarker {
 impl PowerLossMarker {
     /// Compares the stored boot id with the current one, or durably stores the current one if the
     /// file doesn't exist.
+    ///
+    /// A truncated file, or a system without a boot id, counts as another boot. Containers have the
+    /// boot id of their machine.
     ///
     /// # Errors
     /// If the file cannot be read or written.

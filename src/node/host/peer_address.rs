@@ -1,8 +1,6 @@
 //! Determines which name in `--join` is this node, and on which address it listens for peers.
 //!
-//! A name may have several addresses on this machine, such as that of a container bridge. The node
-//! listens on the one from which it reaches the other nodes, or else on that of the default route.
-//! Peers try every address of a name.
+//! Peers try every address of a name, so the node needs to listen on only one of them.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! Creates the first administrator of a cluster. There is no default password.
 //!
 //! A new cluster gets its administrator once all of its nodes have started. A node waits up to 10 s
-//! for that before it is ready.
+//! for the other nodes before it reports that it is ready.
 
 use std::path::Path;
 use std::time::Duration;

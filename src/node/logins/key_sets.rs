@@ -1,7 +1,4 @@
 //! Keeps the JSON Web Key Set (JWKS) of an OAuth identity provider current.
-//!
-//! A token with an unknown key makes the node read the set within 10 seconds. An unreadable file
-//! stops the start, but a provider that is down doesn't.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +25,8 @@ pub(super) struct JwksSource {
 
 impl JwksSource {
     /// Reads the CA file, and the key set if it is a local file. It doesn't use the network.
+    ///
+    /// So an unreadable file stops the node's start, but a provider that is down doesn't.
     ///
     /// # Errors
     /// If a file can't be read or parsed.

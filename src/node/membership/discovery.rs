@@ -3,10 +3,6 @@
 //! The node looks for itself among the names in `--join`, and then among the members of their
 //! cluster: a node that has lost its data directory may name any member. A node that is in neither
 //! list joins as a new member.
-//!
-//! A host name in `--join` at which nobody responds may be this node's own, before the name server
-//! has it. So without `--advertise-peers`, the node waits up to 40 s for such a name before it
-//! joins under its address.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

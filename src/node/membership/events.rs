@@ -1,8 +1,5 @@
 //! Classifies the responses that a member gets from its peers. It does no I/O: `monitor.rs` sends
 //! the queries and acts on the events.
-//!
-//! A peer's list of members shows this node's removal only if it is of this node's epoch or a later
-//! one, and if this node has received no later age counter of that peer.
 
 use std::time::Duration;
 
@@ -77,6 +74,9 @@ pub(super) fn is_removed(
 
 /// Returns an event if a member of this cluster reports that this node was removed or that its
 /// directory was replaced.
+///
+/// The caller accepts a removal only if the peer's list has at least this node's membership epoch,
+/// and this node has received no later age counter from that peer.
 pub(super) fn detect_local_exclusion(
     identity: NodeIdentity,
     member: &LocalMember,

@@ -16,9 +16,6 @@
 //! All nodes in `--join` may be members of a larger cluster that have lost their data directories.
 //! So each node listens before it agrees: the other members dial its address, and announce
 //! themselves once it responds.
-//!
-//! A node listens for one redial interval and 0.5 s, or for two intervals if it names only itself.
-//! A joining node announces itself to one member repeatedly, and to one more after each refusal.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -258,6 +255,9 @@ impl ClusterFormation {
     ///
     /// A member that is cut off from the controller responds, but can admit no node. So each member
     /// that has not refused gets a turn, starting with those that are connected to the most others.
+    ///
+    /// A joining node announces itself to one member repeatedly, and to one more after each
+    /// refusal.
     fn choose_admitting_member(&self) -> Option<&str> {
         let members = self.responses.iter().filter_map(|(name, response)| {
             let peer = response

@@ -13,7 +13,7 @@
 //! | resolves elsewhere, and a listen address is set | the stored name: there may be a NAT |
 //!
 //! Without a listen address, a member waits while its host name resolves to nothing or to its old
-//! address. `/ready` reports that, and also a stored name that the others can't reach.
+//! address. `/ready` reports this wait, and also a stored name that the other nodes can't reach.
 
 use std::net::IpAddr;
 

@@ -11,9 +11,6 @@
 //!
 //! The file `rival` in the data directory has one line per rival that fences this node, so the
 //! fence survives a restart. An empty file `dismissed-ID` marks the cluster ID as given up.
-//!
-//! A warning ends 30 s after the last announcement. The id of a recovered cluster ends with the
-//! bytes `rcvd`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -1,8 +1,7 @@
 //! Writes events about join tokens and the authority to the audit log and to the node's log.
 //!
-//! On the listener `peers`, `User:token-ID` is a machine with a join token, and
-//! `User:authority-key` is `corelog security`. A failed proof of address is audited. One refused
-//! token per second is logged.
+//! The lines have the listener `peers`. The principal `User:token-ID` is a machine with a join
+//! token, and `User:authority-key` is `corelog security`. A failed proof of address is audited too.
 
 use std::net::SocketAddr;
 use std::sync::OnceLock;

@@ -1,8 +1,5 @@
 //! Creates the authority for `corelog security init`, and loads it for the other commands. No node
 //! needs to run.
-//!
-//! `init` never overwrites a file. A single node without `--insecure` is secure from its first
-//! start after `init`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,6 +19,8 @@ use crate::security::certificate_manager::certificate_spec;
 const OPERATOR_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Creates an authority, a certificate for this machine, and the first administrator's password.
+///
+/// It never overwrites a file. A single node without `--insecure` is secure from its next start.
 ///
 /// # Errors
 /// If the directory already has an authority, or a file can't be written.

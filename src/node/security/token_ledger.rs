@@ -4,8 +4,6 @@
 //! records in `tokens.json`, because it must check tokens without a controller quorum, and before
 //! its cluster is formed. A record only grows. So the two are merged in both directions, and a
 //! crash between their writes loses nothing.
-//!
-//! A token that was made while no node could record it is listed from its first use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -182,6 +180,8 @@ impl TokenLedger {
     }
 
     /// Returns all records, after the controller quorum has confirmed that they are current.
+    ///
+    /// A token that was created while no node could record it is listed from its first use.
     pub(super) async fn list(&self) -> Result<TokenRecords, LedgerError> {
         let entries = self
             .request_entries(EntriesRequest::ReadConfirmed)

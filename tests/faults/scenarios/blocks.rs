@@ -4,9 +4,6 @@
 //! 4096-byte block is zero (a lost write on a fresh disk), is what it was at an earlier time (a
 //! lost write), or is what another block is (a misdirected write). One block at a time; the
 //! directory itself, names and lengths are as they were.
-//!
-//! `bit-flip` covers each block of every file, and each byte of small files. Journals and segments
-//! have 1 MiB.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -29,6 +26,9 @@ struct Site {
     byte: Option<u64>,
 }
 
+/// Flips a bit in each block of every file, and in each byte of small files. Journals and segments
+/// have 1 MiB.
+///
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn bit_flip(run: &mut ScenarioRun) -> Result<(), String> {

@@ -2,9 +2,6 @@
 //! the same, with another number of cores at every start.
 //!
 //! Fault model: the process ends between any two instructions; the kernel and the disk do not.
-//!
-//! Every third round kills the broker again while it starts. Journals have 1, 4 or 64 MiB, and
-//! `cores` uses one to three cores in turn.
 
 use std::time::Duration;
 
@@ -24,12 +21,16 @@ enum Cores {
     Changing,
 }
 
+/// Kills the broker under load, with journal files of 1, 4 or 64 MiB.
+///
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn kill(run: &mut ScenarioRun) -> Result<(), String> {
     kills(run, Cores::Fixed).await
 }
 
+/// Kills the broker under load, and restarts it with one to three cores, chosen at random.
+///
 /// # Errors
 /// What keeps the scenario from being run.
 pub async fn cores(run: &mut ScenarioRun) -> Result<(), String> {

@@ -3,8 +3,6 @@
 //! Fault model: a node drops every packet that comes from the addresses of some others, for up to
 //! `CUT_MAX`; connections stay as they are. Clients reach every node all the time, also one that
 //! the others don't hear. A majority that hears each other is always left.
-//!
-//! A cut may also leave one node that reaches both sides, or come ten times in a row.
 
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! log each name cause and culprit. What they said is kept in numbered folders, whose order the
 //! seed decides. `answers.txt` beside them has the solution, so that a reader can be asked first.
 //!
-//! The folders are in `target/faults/nodes-explain-said`, with screenshots. `--only
-//! slow-follower,hot-partition` selects problems. The scenario is no part of the gate.
+//! The folders are in `target/faults/nodes-explain-said`, with screenshots.
+//! `--only slow-follower,hot-partition` selects problems. The scenario is no part of the gate.
 
 use std::fs;
 use std::path::Path;

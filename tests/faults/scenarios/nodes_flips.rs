@@ -5,8 +5,6 @@
 //! maps are flipped before it starts again. The disks of the others are sound: what an earlier
 //! round has flipped there is whole again. A start may be refused if the node's own metadata is
 //! hit: then its directory is removed, as `docs/replace-a-node.md` says.
-//!
-//! `nodes-flips` flips up to 100 bits per round. `nodes-rot` flips 500, always on the first node.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -5,9 +5,8 @@
 //! the disks of a quorum are intact, and otherwise by the command that `cluster health` names. At
 //! the end of a cluster's life, each replica is read by itself.
 //!
-//! A cluster lives for 25 rounds. After each step it must be healthy within 180 s, and every
-//! partition must accept a record. Steps that lose a quorum run without load. The load has no
-//! transactions and no consumer groups.
+//! After each step, the cluster must be healthy within 180 s, and every partition must accept a
+//! record. Steps that lose a quorum run without load.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -138,6 +137,8 @@ async fn round(
 }
 
 /// A consumer, an idempotent producer, and one that tries each record once.
+///
+/// The load has no transactions and no consumer groups.
 async fn start_load(topic: &CheckedTopic, seed: u64) -> Result<ClientLoad, corelog_client::Error> {
     let mut random = Random::new(seed);
     let mut load = topic.start_load(&[], 1, seed).await?;

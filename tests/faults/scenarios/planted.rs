@@ -2,9 +2,6 @@
 //!
 //! `BINARY` is a debug build: no other has them. The environment of its
 //! processes wakes one bug at a time.
-//!
-//! `power` must find a broker that acknowledges before it writes, and `bit-flip` one that ignores
-//! checksums.
 
 use crate::{AnomalyKind, ScenarioRun};
 
@@ -17,6 +14,8 @@ struct Case {
     seen: &'static [AnomalyKind],
 }
 
+/// `power` must find a broker that acknowledges before it writes, and `bit-flip` one that ignores
+/// checksums.
 const CASES: [Case; 2] = [
     Case {
         bug: "AcknowledgesEarly",

@@ -6,8 +6,6 @@
 //! seen. At the cut the disk stops to answer and the broker is killed before it answers again:
 //! nobody can hear of anything that was written after. The file system of what is left is mounted,
 //! with its own journal, and a broker is started on it.
-//!
-//! In every fourth round, the power fails again while that broker starts.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,7 +23,7 @@ const UNDER_LOAD_MAX: Duration = Duration::from_millis(500);
 /// one is.
 const UNFLUSHED_MAX: u64 = 6;
 const UNFLUSHED_WAIT: Duration = Duration::from_millis(100);
-/// So many starts are cut off, too.
+/// The share of rounds in which the power fails again while the broker starts.
 const AGAIN_PER_MILLE: u64 = 250;
 
 /// # Errors

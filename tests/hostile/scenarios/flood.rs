@@ -1,6 +1,6 @@
 //! Opens more connections than are allowed, and then a flood of short ones.
 //!
-//! It opens 50,000 connections where 8,000 are allowed, and then 200,000 that greet and leave.
+//! The long run opens 50,000 connections where 8,000 are allowed, and then 200,000 short ones.
 
 use std::io;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Sends mutations of valid requests to the running broker.
 //!
-//! Eight connections send 2,000,000 mutants of batches and of every version of every served API.
-//! Four send half as many native frames.
+//! In the long run, eight connections send 2,000,000 mutants of batches and of every version of
+//! every served API. Four more send half as many native frames.
 
 use std::collections::BTreeMap;
 use std::io;

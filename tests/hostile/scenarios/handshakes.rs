@@ -1,7 +1,8 @@
 //! Abandoned, stalled and malformed TLS handshakes.
 //!
-//! For 20 s, 64 clients send a hello and leave. The report has the healthy client's p99 before and
-//! during that. Then every port gets mutants of the hello, and 600 handshakes stall.
+//! In the long run, 64 clients keep sending a hello and disconnecting for 20 s. The report has the
+//! healthy client's p99 before and during this flood. Then every port gets mutants of the hello,
+//! and 600 handshakes stall.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Ties up request memory with frames that are announced and never sent, and with long polls.
 //!
-//! Eight clients announce 95 MiB and send nothing, and 800 poll for minutes. Requests of 200 KiB
-//! must still pass.
+//! In the long run, eight clients announce 95 MiB and send nothing, and 800 poll for minutes.
+//! Requests of 200 KiB must still pass.
 
 use std::time::{Duration, Instant};
 

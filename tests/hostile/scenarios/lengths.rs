@@ -1,7 +1,7 @@
 //! Lengths and counts that announce more data than follows.
 //!
-//! It sends lengths of 2 GiB and below 0, counts beyond the frame, 20 million tags, cut requests
-//! and other protocols.
+//! The scenario sends lengths of 2 GiB and below 0, counts beyond the frame, 20 million tags,
+//! truncated requests and other protocols.
 
 use std::time::Duration;
 

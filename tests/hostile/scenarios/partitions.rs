@@ -1,6 +1,6 @@
 //! Creates many partitions, writes to them, and reads them after a restart.
 //!
-//! Each of 10,000 and of 50,000 partitions must return its record after a SIGKILL.
+//! The long run has 10,000 partitions, and then 50,000.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Requests that never end, on every port.
 //!
-//! Each kind of half-sent length, header or request gets 1,000 connections, which then send one
-//! byte every ten seconds.
+//! In the long run, each kind of half-sent length, header or request gets 1,000 connections. Each
+//! then sends one byte every ten seconds.
 
 use std::io;
 use std::time::{Duration, Instant};

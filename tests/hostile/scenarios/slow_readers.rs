@@ -1,6 +1,7 @@
 //! Consumers that request large responses, and read one byte per second.
 //!
-//! For 120 s, 1,000 consumers each request up to 8 MiB 100 times, and come back after 12 s.
+//! The long run lasts 120 s. Each of 1,000 consumers sends 100 fetches of up to 8 MiB, and
+//! reconnects after 12 s.
 
 use std::time::Duration;
 

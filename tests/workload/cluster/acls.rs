@@ -5,8 +5,6 @@
 //! had ACLs before the run began, so a node that served from partial metadata or from an old
 //! snapshot would let it in. The other clients show that no ACL is lost, because they treat a
 //! refusal as a failure.
-//!
-//! A quarter of the seeds of the guarded workloads enforce ACLs, except in `absence`.
 
 use std::time::Duration;
 
@@ -22,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns whether this seed enforces ACLs, as a quarter of the seeds do. The choice draws no
 /// random number, so it doesn't affect the other seeds.
+///
+/// Only the guarded workloads enforce ACLs, and `absence` doesn't.
 pub(super) fn are_enforced(seed: u64) -> bool {
     matches!(seed % 8, 3 | 6)
 }

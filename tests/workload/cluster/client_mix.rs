@@ -1,10 +1,5 @@
 //! Chooses the clients of a run, starts them, and waits for them to finish.
 //!
-//! Most seeds of `one`, and two of five seeds of `three`, `five`, `written`, `rotten` and
-//! `members`, have clients of coordinators. These also send requests to nodes that no longer
-//! coordinate. A consumer that resumes from its commits must get its last offset back, and skip no
-//! record from there.
-//!
 //! Producers treat epochs as Java or librdkafka does. Their tombstones expire within half of the
 //! runs, and a deleted key must not return. No producer expires, and no consumer group has members.
 
@@ -24,6 +19,8 @@ pub(super) enum ClientKind {
     IdempotentProducer,
     Consumer(ReadIsolation),
     /// A consumer that commits its positions, and resumes from them.
+    ///
+    /// It must get its last committed offset back, and skip no record from there.
     ResumingConsumer,
     /// A client that sends DeleteRecords.
     Trimmer,
@@ -54,6 +51,9 @@ const EXTRA_PRODUCERS: [ClientKind; 2] =
     [ClientKind::PlainProducer, ClientKind::IdempotentProducer];
 
 /// The clients that need a group, transaction or share coordinator.
+///
+/// Most seeds of `one` have these clients. They also send requests to nodes that no longer
+/// coordinate.
 const COORDINATOR_CLIENTS: [ClientKind; 6] = [
     ClientKind::ResumingConsumer,
     ClientKind::OffsetCommitter,

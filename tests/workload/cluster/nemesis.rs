@@ -1,8 +1,7 @@
 //! Injects and heals faults of processes, disks, clocks and the network. Each workload chooses its
 //! faults, and limits their damage through a [`FaultModel`].
 //!
-//! Faults continue while a stopping node hands over. Each node's monotonic clock has its own origin
-//! per boot, and is up to 2 % slow.
+//! Faults continue while a stopping node transfers its leaderships.
 
 use std::ops::Deref;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,5 @@
 //! AlterMirror: creates mirrored topics, changes their roles, lists them, and describes their
 //! partitions.
-//!
-//! One request has up to 250 creations, changes and partitions each. Targets are listed in pages of
-//! 1 MiB, and only after the controller quorum has confirmed this node's metadata. Changes go to
-//! the controller in a peer message of kind 23, and the controller authorizes them again.
 
 use corelog_base::{MirrorPartitionStatus, MirrorTarget, TopicId};
 use corelog_broker::{Error, admin_requests};
@@ -173,6 +169,8 @@ fn parse_target(target: &MirrorTargetData<'_>) -> Result<MirrorTarget, ApiError>
 
 /// Sends the valid parts to the controller, subject to the mutation quota. Returns one outcome per
 /// part.
+///
+/// The parts travel in a peer message of kind 23, and the controller authorizes them again.
 async fn submit_to_controller(
     call: &KafkaCall,
     mut parts: Vec<Result<MirrorRequest, ApiError>>,

@@ -1,7 +1,5 @@
 //! MirrorOffsets: reads a group's offsets with their authors, or passes the mirror's conditional
 //! writes to the coordinator.
-//!
-//! One request changes up to 1,000 offsets.
 
 use corelog_base::{Offset, TypedRequest};
 use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, ResourceType};

@@ -4,9 +4,8 @@
 //! change of either ends the hold. Holds are not stored: when the host drops a coordinator, it
 //! replies to them itself.
 //!
-//! A hold also ends after one heartbeat interval, or with the member's next heartbeat. It lasts at
-//! most half of the difference between session timeout and interval, half of
-//! `connections.max.idle.ms`, and 30 s. A member that is removed or replaced gets an error.
+//! A hold also ends with the member's next heartbeat. A member that is removed or replaced gets an
+//! error.
 //!
 //! A commit that crosses a push has an older epoch. Like any such commit, it counts if the member
 //! has had all its partitions since that epoch (KIP-1251). Otherwise it gets STALE_MEMBER_EPOCH.
@@ -36,6 +35,10 @@ pub(super) struct HeldHeartbeats {
 impl HeldHeartbeats {
     /// Holds a member's heartbeat for at most `limit`. The member must have no other held
     /// heartbeat.
+    ///
+    /// The hold also lasts at most one heartbeat interval, and half of the difference between the
+    /// session timeout and that interval. The listener's `limit` is at most half of
+    /// `connections.max.idle.ms`, and at most 30 s.
     pub(super) fn add(
         &mut self,
         id: String,

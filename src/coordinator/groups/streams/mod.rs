@@ -9,7 +9,8 @@
 //! Epochs, targets and reconciliation are those of KIP-848: see [`super::consumer`]. The target is
 //! empty while topics are missing, or while a new group waits for more members.
 //!
-//! The topology is that of the first member. The member's listener creates the internal topics.
+//! The group keeps the topology that its first member sends. The listener that serves a member
+//! creates the internal topics.
 
 mod assignor;
 mod endpoints;

@@ -4,8 +4,7 @@
 //! The topic's rules for producers don't apply, because the source has accepted these batches. The
 //! checks here ensure that every replica can commit them.
 //!
-//! The request needs ClusterAction, and Write on the topic. To move the log start, it also needs
-//! Delete or AlterConfigs on the topic.
+//! The request needs ClusterAction on the cluster, and Write on the topic.
 
 use std::time::Duration;
 

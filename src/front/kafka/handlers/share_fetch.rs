@@ -1,9 +1,8 @@
 //! ShareFetch: applies a member's acknowledgements, and then acquires records that no other member
 //! holds.
 //!
-//! A group's start in a partition is stored for good, so the leader first catches up with the
-//! metadata by a quorum read. The end of a connection ends its share sessions, and frees the
-//! records that came through it.
+//! Closing a connection ends its share sessions, and releases the records that were acquired
+//! through it.
 
 use std::future::pending;
 use std::time::Duration;

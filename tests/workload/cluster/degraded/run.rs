@@ -1,7 +1,4 @@
 //! Runs one seed: a few seconds without a fault, a long time with it, and the recovery.
-//!
-//! The first health command runs 4 s after the fault begins. Half of the runs measure each node's
-//! memory at the end of the fault.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -46,6 +43,8 @@ pub struct DegradedReport {
     pub peak_replica_bytes: u64,
     /// The most memory that any node held per core at the end of the fault. `None` if the run did
     /// not kill the nodes to measure it.
+    ///
+    /// Half of the runs measure the memory.
     pub memory_bytes: Option<u64>,
     pub verdicts: HealthVerdictCounts,
 }

@@ -2,14 +2,6 @@
 //!
 //! The scope of an excuse comes from the steps and faults of the run. The command's output can only
 //! narrow it: most anomalies must also have been named.
-//!
-//! After a planned switch, the new primary may keep older records. For a setting that a failover
-//! kept from the standby, a warning suffices.
-//!
-//! After a failover, each setting and offset is one of the last 14 s, or after a fault one since
-//! the last switch. A pair that was at rest loses only what the plan named, or warns that a fault
-//! has lost the last comparison. Before that, `status` must name each topic, and call no group safe
-//! that lacks an offset.
 
 use corelog_base::{Monotonic, Offset, PartitionIndex};
 use corelog_client::{OffsetAndMetadata, TopicPartition};
@@ -81,6 +73,12 @@ impl SwitchExcuses<'_> {
         specific.or_else(|| self.find_for_any_switch(ledger, anomaly))
     }
 
+    /// After a failover, each setting and offset must have a value from the last 14 s. After a
+    /// fault, any value since the last switch passes.
+    ///
+    /// An idle pair loses only what the plan named, unless the command warns that a fault has lost
+    /// the last comparison. Before the failover, `status` must name each topic, and report no group
+    /// as safe that lacks an offset.
     fn find_for_failover(
         &self,
         failover: &FailoverScope<'_>,
@@ -113,6 +111,8 @@ impl SwitchExcuses<'_> {
         has_stopped.then_some(Excuse::MirrorMissedTombstones)
     }
 
+    /// After a planned switch, the new primary may keep older records. For a setting that a
+    /// failover kept from the standby, a warning suffices.
     fn find_for_planned_switch(
         &self,
         ledger: &SwitchLedger,

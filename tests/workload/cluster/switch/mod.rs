@@ -13,10 +13,10 @@
 //! Start reading in `run.rs`. `ledger.rs` has the expected state, and `checker.rs` compares the
 //! primary with it. `excuses.rs` and `refusals.rs` have all that is let through.
 //!
-//! Each cluster has one node. In a fifth of the seeds, one or both have three. A seed has two to
-//! four switches, and each has 90 s if there is no fault. After a failover, the source returns and
-//! becomes the standby. The workload has no Apache Kafka, ACLs, group members, share groups,
-//! restored backups, chains, buckets, lost disks or `--new-offsets`.
+//! Each cluster has one node, except that one or both have three in a fifth of the seeds. A seed
+//! has two to four switches, and each must end within 90 s if there is no fault. After a failover,
+//! the source returns and becomes the standby. The workload has no Apache Kafka, ACLs, group
+//! members, share groups, restored backups, chains, buckets, lost disks or `--new-offsets`.
 
 mod checker;
 mod excuses;

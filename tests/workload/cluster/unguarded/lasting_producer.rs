@@ -2,8 +2,6 @@
 //!
 //! The transactional one acts like librdkafka: it uses the older protocol, and keeps its epoch
 //! after an abort. So only a marker separates its aborted records from its next commit.
-//!
-//! That producer is restarted only after a restore, or after a recovery below feature level 8.
 
 use std::time::Duration;
 
@@ -58,6 +56,9 @@ pub(super) async fn run_idempotent(
 }
 
 /// Runs transactions in [`WorkloadTopic::Kept`] until `is_ending` is set, and ends the last one.
+///
+/// The operator restarts this producer only after a restore, or after a recovery below feature
+/// level 8.
 pub(super) async fn run_transactional(scenario: UnguardedScenario, is_ending: Shared<bool>) {
     let config = TransactionConfig {
         id: "lasting".into(),

@@ -3,7 +3,7 @@
 //! Property: it receives each record at its acknowledged offset, and no aborted one. It skips no
 //! owed record.
 //!
-//! A record may be skipped if its offset may have been assigned twice.
+//! The one exception is a record whose offset may have been assigned twice.
 
 use corelog_base::Offset;
 use corelog_broker::Isolation;

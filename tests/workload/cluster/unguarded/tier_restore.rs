@@ -5,9 +5,8 @@
 //! record below the uploaded end at its offset, no aborted record, and no open transaction. The
 //! restore demands a choice only if the partition can have two histories.
 //!
-//! A topic that has lost an object is restored with `--skip-gaps`. Among several histories, the
-//! operator restores the one that was uploaded last. If two histories have acknowledged records at
-//! one offset, and no disk holds them any more, they only have to stay in the bucket.
+//! If two histories have acknowledged records at one offset, and no disk holds those records any
+//! more, they only have to stay in the bucket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,13 +1,10 @@
 //! The bucket and the tiered topics that a third of the seeds have, and the steps that concern
 //! them.
 //!
-//! Objects have 1 to 64 KiB. The bucket is away, slow or hangs. It reorders requests, fails after
-//! storing, applies failed requests late or twice, and lists short or empty pages. In a tenth of
-//! these seeds it loses or corrupts objects. The operator stops uploads, turns tiering off and on,
-//! and runs `tier claim`.
+//! Objects have 1 to 64 KiB. In a tenth of these seeds, the bucket loses or corrupts objects.
 //!
-//! No upload may give a key other bytes than it has had. The records of a lost object are excused,
-//! but health must name the command after which the rest is readable.
+//! No upload may change the bytes of a key. The records of a lost object are excused, but health
+//! must name the command after which the rest is readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -153,6 +150,9 @@ impl TieringWorkload {
     }
 
     /// Makes the bucket misbehave for up to twice as long as other faults last.
+    ///
+    /// The bucket may be unreachable, be slow or hang. It reorders requests, fails after storing,
+    /// applies failed requests late or twice, and lists short or empty pages.
     pub(super) fn disturb_bucket(&self, scenario: &UnguardedScenario) {
         let share = || scenario.one_of([0, 50, 300]);
         let faults = BucketFaults {
