@@ -129,6 +129,9 @@ pub(super) async fn run(
 
 /// Returns the time of the primary's promotion if the standby, which ends at `end`, has all offsets
 /// below the promotion offset. It was caught up at that time.
+///
+/// Only a corelog source reports its promotion. With any other source, a log that has changed its
+/// role counts as older than `delete.retention.ms` until it has caught up.
 async fn caught_up_at_promotion(
     engine: &MirrorEngine,
     job: &PartitionJob,
