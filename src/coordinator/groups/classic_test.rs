@@ -444,3 +444,32 @@ fn however_long_a_name_is_an_id_made_of_it_can_be_stored() {
         }
     }
 }
+
+#[test]
+fn an_absent_static_member_without_a_rebalance_timeout_waits_out_its_session() {
+    let mut harness = GroupHarness::new();
+    let absent = harness.send(GroupRequest::Join(JoinGroupParams {
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 0,
+        ..static_join("i", true)
+    }));
+    let leaver = harness.send(GroupRequest::Join(join("g", "", &["range"])));
+    harness.advance_ms(3_000);
+    harness.expect_joined(absent);
+    let leaver = harness.expect_joined(leaver);
+
+    // The join phase that this starts is over at once, and so is each extension of it.
+    let leave = LeaveGroupParams {
+        group: "g".to_owned(),
+        members: vec![MemberToRemove {
+            member: leaver.member,
+            instance: None,
+        }],
+    };
+    assert!(harness.call(GroupRequest::Leave(leave)).is_ok());
+    harness.advance_ms(5_000);
+    assert_eq!(harness.classic_state("g"), Ok("PreparingRebalance"));
+
+    harness.advance_ms(6_000);
+    assert_eq!(harness.classic_state("g"), Ok("Empty"));
+}

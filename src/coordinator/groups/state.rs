@@ -25,6 +25,8 @@ use crate::{
 const GROUPS_MAX: usize = 200_000;
 /// The time between two scans of all groups for expired offsets.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// How long a group waits for its next tick, if it is still due after a tick.
+const REPEATED_TICK_DELAY: Duration = Duration::from_millis(100);
 /// The number of groups that one step scans for expired offsets.
 const EXPIRY_GROUPS_PER_STEP: usize = 100;
 
@@ -446,6 +448,12 @@ impl GroupCoordinator {
                     group.resume(cx)
                 } else {
                     group.tick(cx)
+                }
+
+                // A client's timeout of zero can make the group due again at once. This loop would
+                // then never end.
+                if cx.next_tick.is_some_and(|next_tick| next_tick <= env.now) {
+                    cx.next_tick = Some(env.now + REPEATED_TICK_DELAY);
                 }
             });
             self.drop_if_disposable(&group_id);
