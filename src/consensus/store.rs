@@ -406,7 +406,11 @@ fn decode_kind_and_offsets(
             .map_err(|_| "an entry has a malformed context")?;
         let base = Offset(i64::from_le_bytes(base));
         let offset_count = i64::from(kind == EntryKind::Metadata);
-        return Ok((kind, base, base.plus(offset_count)));
+        let next = base
+            .0
+            .checked_add(offset_count)
+            .ok_or("the offset of an entry overflows")?;
+        return Ok((kind, base, Offset(next)));
     }
 
     if raft.data.is_empty() {
@@ -541,5 +545,21 @@ impl Storage for RaftStore {
     fn snapshot(&self, _request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         // Snapshots bypass raft-rs: see `snapshot.rs`.
         Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_metadata_entry_at_the_last_offset_is_refused() {
+        let context = [&[EntryKind::Metadata as u8][..], &i64::MAX.to_le_bytes()].concat();
+        let entry = RaftEntry {
+            context: context.into(),
+            ..RaftEntry::default()
+        };
+
+        assert!(decode_kind_and_offsets(&entry, Offset(0)).is_err());
     }
 }
