@@ -261,7 +261,9 @@ fn upload_finding(
         ),
         _ => (
             "no upload has failed. If the lag doesn't shrink, check the speed of the bucket and \
-             the network, and remote.log.manager.copy.max.bytes.per.second".to_owned(), None),
+             the network, and remote.log.manager.copy.max.bytes.per.second".to_owned(),
+            None,
+        ),
     };
 
     let kind = match status.health {

@@ -20,11 +20,11 @@ pub async fn send_group_request<R: TypedRequest<GroupRequest>>(
 }
 
 /// Sends a request to every coordinator of a kind on this node. Returns their replies, and the last
-/// error or `NONE`. `address` wraps the request for that kind of coordinator.
+/// error or `NONE`. `wrap` wraps the request for that kind of coordinator.
 pub async fn send_to_local_coordinators<E, A, R>(
     call: &KafkaCall,
     kind: CoordinatorKind,
-    address: fn(E) -> A,
+    wrap: fn(E) -> A,
     request: R,
 ) -> (Vec<R::Reply>, ErrorCode)
 where
@@ -39,7 +39,7 @@ where
 
     for partition in broker.coordinator_partitions(kind) {
         let pending =
-            broker.call_coordinator_at(partition, address(request.clone()), COORDINATOR_TIMEOUT);
+            broker.call_coordinator_at(partition, wrap(request.clone()), COORDINATOR_TIMEOUT);
         match pending.await {
             Ok(reply) => replies.push(R::unpack_reply(reply)),
             // The result would lack this partition's entries, so the client must retry.
