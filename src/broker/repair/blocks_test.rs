@@ -11,7 +11,7 @@ use corelog_sim::Simulated;
 
 use super::*;
 use crate::Error;
-use crate::api::Leadership;
+use crate::api::{Leadership, ReplicaInspection};
 use crate::core::inbox;
 use crate::core::testing::{CoreFixture, check};
 use crate::remote::{Frame, PeerRequest};
@@ -225,5 +225,45 @@ fn a_failed_flush_of_repaired_bytes_does_not_stop_the_core() {
 
         log.repair_hole(hole, original).await.unwrap();
         log.append(group, vec![entry(ENTRIES + 1)], None).unwrap();
+    });
+}
+
+/// Starts a scrub unless one is running or recent, and returns whether it has finished.
+async fn poll_scrub(bench: &CoreFixture, group: GroupId) -> bool {
+    let core = &bench.core;
+    let report = core.inspect_replica(core.node, group, ReplicaInspection::Scrub);
+    report.await.unwrap().is_scrubbed
+}
+
+/// No other node responds, so each scrub waits five seconds for the repair.
+#[test]
+fn the_scrub_of_a_replaced_log_does_not_count_for_the_new_log() {
+    check(3, |bench| async move {
+        let (group, _) = corrupt_replica(&bench).await;
+        let core = &bench.core;
+        assert!(!poll_scrub(&bench, group).await);
+        core.rt.sleep(Duration::from_secs(4)).await;
+
+        // The shard does this when it starts a replica with a new log.
+        core.repair(|cx| cx.state.forget_scrub(group));
+        assert!(!poll_scrub(&bench, group).await);
+
+        // Only the first scrub ends in this time.
+        core.rt.sleep(Duration::from_secs(4)).await;
+        assert!(!poll_scrub(&bench, group).await);
+
+        core.rt.sleep(Duration::from_secs(10)).await;
+        assert!(poll_scrub(&bench, group).await);
+    });
+}
+
+#[test]
+fn a_scrub_that_a_stop_interrupts_has_no_outcome() {
+    check(3, |bench| async move {
+        let (group, _) = corrupt_replica(&bench).await;
+        assert!(!poll_scrub(&bench, group).await);
+
+        bench.core.gate.close().await;
+        assert!(!poll_scrub(&bench, group).await);
     });
 }

@@ -120,8 +120,10 @@ fn inspect(
     let is_in_consensus = epoch.is_some();
     let scrub = cx.state.scrub_status(group, epoch, view.now());
     if inspection == ReplicaInspection::Scrub && is_in_consensus && scrub.is_none() {
-        cx.state.scrubs.insert(group, ScrubStatus::Running);
-        cx.effects.jobs.push(Job::Scrub(group));
+        cx.state.scrub_count += 1;
+        let id = cx.state.scrub_count;
+        cx.state.scrubs.insert(group, ScrubStatus::Running { id });
+        cx.effects.jobs.push(Job::Scrub { group, id });
     }
 
     let condition = view.conditions.get(group);
@@ -153,7 +155,7 @@ fn inspect(
 
 /// Scrubs a replica: reads and verifies all its segments, and records the outcome. Corrupt blocks
 /// are repaired from other replicas, if there are any.
-pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
+pub(crate) async fn run(core: &impl RepairDriver, group: GroupId, id: u64) {
     let rt = core.rt();
     let log = core.log();
     let epoch = core.repair(|cx| configuration_epoch(cx, group));
@@ -180,10 +182,17 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId) {
         rt.sleep(POLL_INTERVAL).await;
     }
 
+    // A stop may have left segments unread, so there is no outcome.
+    if core.is_stopping() {
+        return;
+    }
+
     let finished_at = rt.now();
     core.repair(|cx| {
-        // The status is gone if the log was replaced or removed during the scrub.
-        if let Some(scrub) = cx.state.scrubs.get_mut(&group) {
+        // If the log was replaced or removed, the status is gone or belongs to a later scrub.
+        if let Some(scrub) = cx.state.scrubs.get_mut(&group)
+            && *scrub == (ScrubStatus::Running { id })
+        {
             *scrub = ScrubStatus::Done {
                 finished_at,
                 epoch,

@@ -20,12 +20,16 @@ pub(crate) struct RepairState {
     pub(super) fetching_batches: BTreeSet<GroupId>,
     /// The running and the finished scrubs that were requested by inspections.
     pub(super) scrubs: BTreeMap<GroupId, ScrubStatus>,
+    /// The number of scrubs that have started, which is the id of the latest.
+    pub(super) scrub_count: u64,
 }
 
 /// The progress of a scrub, which verifies all segments of one replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ScrubStatus {
-    Running,
+    Running {
+        id: u64,
+    },
     Done {
         finished_at: Monotonic,
         /// The epoch of the group's configuration when the scrub began.

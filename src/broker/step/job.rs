@@ -55,7 +55,10 @@ pub(crate) enum Job {
     /// Replaces large batches that were found corrupt at startup.
     RepairBatches(Box<RepairBatchesJob>),
     /// Reads and verifies all segments of a replica.
-    Scrub(GroupId),
+    Scrub {
+        group: GroupId,
+        id: u64,
+    },
     /// Confirms to another node that this replica has a log's records on disk.
     ConfirmLog(ConfirmLogJob),
     /// Probes the core's links to other nodes, and replies with its health report.

@@ -36,7 +36,7 @@ pub(crate) fn spawn(core: &Rc<Core>, job: Job) {
             Job::ListOffsets(job) => reads::run_offset_lookups(&task_core, job).await,
             Job::AwaitDirectory(job) => kept_logs::wait_for_partition_dir(&task_core, job).await,
             Job::RemoveReplica(job) => kept_logs::remove_replica_files(&task_core, job).await,
-            Job::Scrub(group) => scrub::run(&task_core, group).await,
+            Job::Scrub { group, id } => scrub::run(&task_core, group, id).await,
             Job::ConfirmLog(job) => scrub::confirm_on_disk(&task_core, job).await,
             Job::CatchUp(job) => catch_up::run(&task_core, job).await,
             Job::LoadCoordinator(job) => load::run(&task_core, job).await,
@@ -92,7 +92,7 @@ fn refuse_job(core: &Core, job: Job) {
         // These jobs send no reply themselves.
         Job::AwaitDirectory(_)
         | Job::RemoveReplica(_)
-        | Job::Scrub(_)
+        | Job::Scrub { .. }
         | Job::CatchUp(_)
         | Job::LoadCoordinator(_)
         | Job::WriteMarkers(_)
