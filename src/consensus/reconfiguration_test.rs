@@ -129,8 +129,9 @@ impl Simulation {
         };
 
         self.metadata.epoch += 1;
-        let others = assigned.into_iter();
-        let others = others.filter(|m| !voters.contains(m) && !learners.contains(m));
+        let others = assigned
+            .into_iter()
+            .filter(|m| !voters.contains(m) && !learners.contains(m));
         let others = others.collect();
         let target = TargetConfiguration {
             voters,

@@ -555,8 +555,11 @@ fn what_is_acknowledged_is_in_the_log_once_and_in_order() {
         world.finish();
         world.check();
 
-        let clients = world.clients.iter();
-        acknowledged += clients.map(|c| c.acknowledged.len()).sum::<usize>();
+        acknowledged += world
+            .clients
+            .iter()
+            .map(|c| c.acknowledged.len())
+            .sum::<usize>();
     }
 
     assert!(acknowledged > 100_000, "{acknowledged}");

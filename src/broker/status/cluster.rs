@@ -137,8 +137,9 @@ impl ClusterStatus {
 
     /// Returns each group that has out-of-sync replicas, together with those replicas.
     pub(crate) fn all_out_of_sync(&self) -> impl Iterator<Item = (GroupId, &[OutOfSyncReplica])> {
-        let groups = self.out_of_sync.iter();
-        groups.map(|(group, replicas)| (*group, replicas.as_slice()))
+        self.out_of_sync
+            .iter()
+            .map(|(group, replicas)| (*group, replicas.as_slice()))
     }
 
     /// Stores a node's reachability. A repeated report keeps the time of the first.

@@ -179,10 +179,11 @@ fn are_in_bounds(indexes: &[i16], len: usize) -> bool {
 
 impl From<&StreamsTopology<'_>> for Topology {
     fn from(topology: &StreamsTopology<'_>) -> Self {
-        let subtopologies = topology.subtopologies.iter();
         Self {
             epoch: topology.epoch,
-            subtopologies: subtopologies
+            subtopologies: topology
+                .subtopologies
+                .iter()
                 .map(|subtopology| Subtopology::from(&subtopology))
                 .collect(),
         }
@@ -197,7 +198,6 @@ impl From<&StreamsSubtopology<'_>> for Subtopology {
                 .map(|topic| InternalTopic::from(&topic))
                 .collect()
         };
-        let groups = subtopology.copartition_groups.iter();
 
         Self {
             id: subtopology.subtopology_id.to_owned(),
@@ -213,7 +213,9 @@ impl From<&StreamsSubtopology<'_>> for Subtopology {
                 .map(str::to_owned)
                 .collect(),
             repartition_sources: convert_topics(&subtopology.repartition_source_topics),
-            copartition_groups: groups
+            copartition_groups: subtopology
+                .copartition_groups
+                .iter()
                 .map(|group| CopartitionGroup {
                     sources: group.source_topics.iter().collect(),
                     repartition_sources: group.repartition_source_topics.iter().collect(),
@@ -225,12 +227,13 @@ impl From<&StreamsSubtopology<'_>> for Subtopology {
 
 impl<'a> From<&'a InternalTopic> for StreamsTopicInfo<'a> {
     fn from(topic: &'a InternalTopic) -> Self {
-        let configs = topic.configs.iter();
         Self {
             name: &topic.name,
             partitions: topic.partitions,
             replication_factor: topic.replication_factor,
-            topic_configs: configs
+            topic_configs: topic
+                .configs
+                .iter()
                 .map(|(key, value)| KeyValue { key, value })
                 .collect(),
         }
@@ -239,12 +242,13 @@ impl<'a> From<&'a InternalTopic> for StreamsTopicInfo<'a> {
 
 impl From<&StreamsTopicInfo<'_>> for InternalTopic {
     fn from(topic: &StreamsTopicInfo<'_>) -> Self {
-        let configs = topic.topic_configs.iter();
         Self {
             name: topic.name.to_owned(),
             partitions: topic.partitions,
             replication_factor: topic.replication_factor,
-            configs: configs
+            configs: topic
+                .topic_configs
+                .iter()
                 .map(|config| (config.key.to_owned(), config.value.to_owned()))
                 .collect(),
         }

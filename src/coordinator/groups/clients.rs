@@ -80,8 +80,8 @@ impl TestConsumer {
     pub(super) fn apply_response(&mut self, response: MemberHeartbeatResult) {
         self.epoch = response.epoch;
         if let Some(assignment) = response.assignment {
-            let topics = assignment.iter();
-            self.owned = topics
+            self.owned = assignment
+                .iter()
                 .flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
                 .collect();
         }
@@ -148,8 +148,9 @@ pub(super) fn classic_join(member: &str, owned: &[i32]) -> JoinGroupParams {
 
 pub(super) fn decode_assigned_partitions(bytes: &[u8]) -> Vec<i32> {
     let assignment = ConsumerProtocolAssignment::decode(bytes).unwrap();
-    let topics = assignment.assigned_partitions.iter();
-    topics
+    assignment
+        .assigned_partitions
+        .iter()
         .flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>())
         .collect()
 }

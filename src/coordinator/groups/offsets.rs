@@ -136,9 +136,10 @@ impl GroupOffsets {
     /// since a replay renumbers it.
     #[cfg(test)]
     pub(super) fn debug_lines(&self) -> impl Iterator<Item = (&String, String)> {
-        let topics = self.committed.iter();
-        let offsets =
-            topics.flat_map(|(topic, partitions)| partitions.iter().map(move |p| (topic, p)));
+        let offsets = self
+            .committed
+            .iter()
+            .flat_map(|(topic, partitions)| partitions.iter().map(move |p| (topic, p)));
         offsets.map(|(topic, (partition, offset))| {
             let StoredOffset {
                 committed,
@@ -506,8 +507,9 @@ impl GroupOffsets {
 
     /// Returns the offsets that open transactions have written for a partition.
     fn pending_offsets(&self, topic: &str, partition: i32) -> impl Iterator<Item = &StoredOffset> {
-        let transactions = self.pending.values();
-        transactions.filter_map(move |staged| find_offset(&staged.topics, topic, partition))
+        self.pending
+            .values()
+            .filter_map(move |staged| find_offset(&staged.topics, topic, partition))
     }
 
     /// Removes the expired committed offsets, and adds their tombstones to `new_records`. An offset

@@ -451,8 +451,12 @@ impl RandomHistory {
     /// Asserts that the complete log, two compactions of it, and a snapshot all restore the live
     /// state.
     fn check(&mut self) {
-        let groups = self.harness.groups.groups.iter();
-        let unstored = groups.filter(|(_, group)| has_unstored_members(group));
+        let unstored = self
+            .harness
+            .groups
+            .groups
+            .iter()
+            .filter(|(_, group)| has_unstored_members(group));
         let unstored: BTreeSet<String> = unstored.map(|(id, _)| id.clone()).collect();
         let live = dump_state(&mut self.harness, &unstored);
 

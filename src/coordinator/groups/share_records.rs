@@ -178,9 +178,9 @@ pub(super) fn initialized_partitions_record(
     group: &str,
     initialized: &BTreeMap<TopicId, (String, BTreeSet<i32>)>,
 ) -> CoordinatorRecord {
-    let topics = initialized.iter();
     let value = ShareGroupStatePartitionMetadataValue {
-        initialized_topics: topics
+        initialized_topics: initialized
+            .iter()
             .map(
                 |(topic_id, (topic_name, partitions))| ShareGroupTopicPartitions {
                     topic_id: *topic_id,
@@ -234,8 +234,11 @@ impl ShareGroup {
                     id: value.client_id.to_owned(),
                     host: value.client_host.to_owned(),
                 };
-                let topics = value.subscribed_topic_names.iter();
-                member.subscribed_topics = topics.map(str::to_owned).collect_tree();
+                member.subscribed_topics = value
+                    .subscribed_topic_names
+                    .iter()
+                    .map(str::to_owned)
+                    .collect_tree();
             }
             (OffsetsKey::ShareGroupMemberMetadata(key), None) => {
                 self.members.remove(key.member_id);
@@ -257,8 +260,9 @@ impl ShareGroup {
             }
             (OffsetsKey::ShareGroupStatePartitionMetadata(_), Some(value)) => {
                 let value = ShareGroupStatePartitionMetadataValue::decode(value)?;
-                let topics = value.initialized_topics.iter();
-                self.initialized_partitions = topics
+                self.initialized_partitions = value
+                    .initialized_topics
+                    .iter()
                     .map(|topic| {
                         let partitions = topic.partitions.iter().collect_tree();
                         (topic.topic_id, (topic.topic_name.to_owned(), partitions))

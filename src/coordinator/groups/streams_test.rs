@@ -18,8 +18,10 @@ fn converge(harness: &mut GroupHarness, members: &mut [&mut StreamsClient]) {
 
 /// Returns the subtopology and partition of each of a member's active tasks.
 fn active_tasks(member: &StreamsClient) -> Vec<(&str, i32)> {
-    let tasks = member.tasks.active.iter();
-    tasks
+    member
+        .tasks
+        .active
+        .iter()
         .map(|(subtopology, partition)| (subtopology.as_str(), *partition))
         .collect()
 }

@@ -39,8 +39,7 @@ impl TopicCatalog for TestTopics {
     }
 
     fn by_id(&self, id: TopicId) -> Option<(&str, u32)> {
-        let mut topics = self.0.iter();
-        let (name, (_, count)) = topics.find(|(_, (topic_id, _))| *topic_id == id)?;
+        let (name, (_, count)) = self.0.iter().find(|(_, (topic_id, _))| *topic_id == id)?;
         Some((name, *count))
     }
 
@@ -315,7 +314,6 @@ pub(super) fn compacted(
 
 /// Returns a JoinGroup request with a session timeout of 10 s and a rebalance timeout of 60 s.
 pub(super) fn join(group: &str, member: &str, protocols: &[&str]) -> JoinGroupParams {
-    let protocols = protocols.iter();
     JoinGroupParams {
         group: group.to_owned(),
         client: MemberClient {
@@ -328,6 +326,7 @@ pub(super) fn join(group: &str, member: &str, protocols: &[&str]) -> JoinGroupPa
         rebalance_timeout_ms: 60_000,
         protocol_type: "consumer".to_owned(),
         protocols: protocols
+            .iter()
             .map(|name| ((*name).to_owned(), Bytes::from_static(b"m")))
             .collect(),
         capabilities: JoinCapabilities::default(),
@@ -421,13 +420,13 @@ impl GroupHarness {
         joined: &JoinGroupResult,
         assignments: &[(&str, &'static [u8])],
     ) -> CoordinatorToken {
-        let assignments = assignments.iter();
         self.send(GroupRequest::Sync(SyncGroupParams {
             group: "g".to_owned(),
             membership: membership(joined.generation, &joined.member),
             protocol_type: None,
             protocol: None,
             assignments: assignments
+                .iter()
                 .map(|(id, bytes)| ((*id).to_owned(), Bytes::from_static(bytes)))
                 .collect(),
         }))

@@ -37,8 +37,9 @@ impl ArchivingRecords {
 
     /// Returns the offset and the delivery count of each record, ascending.
     pub(super) fn iter(&self) -> impl Iterator<Item = (i64, i16)> {
-        let records = self.records.iter();
-        records.map(|(offset, (deliveries, _))| (*offset, *deliveries))
+        self.records
+            .iter()
+            .map(|(offset, (deliveries, _))| (*offset, *deliveries))
     }
 
     /// Drops the records from `end` on, which the log has lost. Other records will get these

@@ -484,10 +484,10 @@ impl SharePartitionState {
         connection: Option<ConnectionId>,
         settings: &ShareSettings,
     ) -> bool {
-        self.release_where(
-            |lock| *lock.member == *member && connection.is_none_or(|only| lock.connection == only),
-            settings,
-        )
+        let is_affected = |lock: &AcquisitionLock| {
+            *lock.member == *member && connection.is_none_or(|only| lock.connection == only)
+        };
+        self.release_where(is_affected, settings)
     }
 
     /// Makes all locked records available, after a change of leader. A member may still acknowledge

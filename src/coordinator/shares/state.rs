@@ -362,8 +362,11 @@ impl Coordinator for ShareCoordinator {
                 self.finish_dead_letter_write(cx, &key, count, &mut records)
             }
             CoordinatorEvent::TopicsDeleted(topics) => {
-                let keys = self.partitions.keys();
-                let deleted = keys.filter(|key| topics.contains(&key.topic)).cloned();
+                let deleted = self
+                    .partitions
+                    .keys()
+                    .filter(|key| topics.contains(&key.topic))
+                    .cloned();
                 for key in deleted.collect::<Vec<_>>() {
                     self.delete(&key, &mut records);
                 }
@@ -388,9 +391,10 @@ impl Coordinator for ShareCoordinator {
     }
 
     fn snapshot(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
-        let partitions = self.partitions.iter_mut();
         effects.push(CoordinatorEffect::Append {
-            records: partitions
+            records: self
+                .partitions
+                .iter_mut()
                 .map(|(key, partition)| partition.next_snapshot(key, cx.wall))
                 .collect(),
             producer: None,

@@ -35,11 +35,14 @@ pub(super) fn tombstone(id: &str) -> CoordinatorRecord {
 
 /// Returns the record with the whole state of a transactional id.
 pub(super) fn encode_state(id: &str, transaction: &TxnMetadata) -> CoordinatorRecord {
-    let topics = transaction.partitions.iter();
-    let partitions = topics.map(|(topic, indexes)| TransactionLogPartitions {
-        topic,
-        partition_ids: indexes.iter().copied().collect(),
-    });
+    let partitions =
+        transaction
+            .partitions
+            .iter()
+            .map(|(topic, indexes)| TransactionLogPartitions {
+                topic,
+                partition_ids: indexes.iter().copied().collect(),
+            });
     let transaction_partitions = if transaction.phase == TxnPhase::Empty {
         None
     } else {

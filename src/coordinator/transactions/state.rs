@@ -622,9 +622,10 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn snapshot(&mut self, _cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
-        let entries = self.transactions.iter();
         effects.push(CoordinatorEffect::Append {
-            records: entries
+            records: self
+                .transactions
+                .iter()
                 .map(|(id, transaction)| records::encode_state(id, transaction))
                 .collect(),
             producer: None,

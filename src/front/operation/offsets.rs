@@ -255,11 +255,12 @@ pub(crate) async fn fetch_committed_offsets(
 /// Converts the coordinator's offsets of one topic to a result with Kafka's error codes and no
 /// topic id.
 fn to_topic_result(topic: FetchedTopicOffsets) -> TopicOffsetsResult {
-    let partitions = topic.partitions.into_iter();
     TopicOffsetsResult {
         name: topic.name,
         id: TopicId::ZERO,
-        partitions: partitions
+        partitions: topic
+            .partitions
+            .into_iter()
             .map(|(index, result)| (index, result.map_err(coordinator_error_code)))
             .collect(),
     }

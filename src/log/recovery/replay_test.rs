@@ -96,8 +96,10 @@ fn check(frames: Vec<FrameContent>, expected: ReplayOutcome) {
     }
 
     let replayed = replay.finish_group(GROUP, LogPosition::default()).unwrap();
-    let entries = replayed.entries.iter();
-    let entries = entries.map(|(frame, e, _)| (e.index.0, e.term.0, *frame));
+    let entries = replayed
+        .entries
+        .iter()
+        .map(|(frame, e, _)| (e.index.0, e.term.0, *frame));
     let corruption = replayed
         .corruption
         .iter()

@@ -102,7 +102,6 @@ async fn scan_partition_dir(
     let entries = list_dir(rt, path).await?;
     let compacted = scan_compacted_segments(rt, path, &entries).await?;
 
-    let unmapped = compacted.unmapped.iter();
     let mut scanned = ScannedPartitionDir {
         topic,
         partition,
@@ -111,7 +110,11 @@ async fn scan_partition_dir(
         segments: compacted.segments,
         newest_map: None,
         are_all_maps_corrupt: false,
-        orphans: unmapped.map(|(b, g)| segment_path(path, *b, *g)).collect(),
+        orphans: compacted
+            .unmapped
+            .iter()
+            .map(|(b, g)| segment_path(path, *b, *g))
+            .collect(),
         losses: SegmentLosses {
             missing_offsets: compacted.missing_offsets,
             unmapped: compacted.unmapped,

@@ -51,8 +51,10 @@ impl InflightReads {
     /// Returns a notification for the completion of the read that includes `position`, or `None` if
     /// there is no such read.
     pub(crate) fn subscribe(&mut self, id: SegmentId, position: u64) -> Option<Notify> {
-        let mut reads = self.reads.iter_mut();
-        let read = reads.find(|read| read.covers(id, position))?;
+        let read = self
+            .reads
+            .iter_mut()
+            .find(|read| read.covers(id, position))?;
         let completed = Notify::new();
         read.waiters.push(completed.clone());
         Some(completed)
@@ -81,7 +83,9 @@ impl InflightReads {
 
     /// Returns the total size of all reads in flight.
     pub(crate) fn bytes(&self) -> u64 {
-        let reads = self.reads.iter();
-        reads.map(|read| read.range.end - read.range.start).sum()
+        self.reads
+            .iter()
+            .map(|read| read.range.end - read.range.start)
+            .sum()
     }
 }

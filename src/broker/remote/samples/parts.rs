@@ -49,8 +49,10 @@ pub(super) fn framed<T>(
     values: NamedSamples<T>,
     frame: impl Fn(T) -> Frame,
 ) -> NamedSamples<Frame> {
-    let values = values.into_iter();
-    values.map(|(name, value)| (name, frame(value))).collect()
+    values
+        .into_iter()
+        .map(|(name, value)| (name, frame(value)))
+        .collect()
 }
 
 /// Returns a Raft member on `node`, whose replica id is the node's id plus 0x60.

@@ -24,8 +24,9 @@ impl Assignment {
 
     /// Returns every partition, in order.
     pub(in super::super) fn iter(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
-        let topics = self.0.iter();
-        topics.flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
+        self.0
+            .iter()
+            .flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
     }
 
     /// Returns each topic with its partitions.

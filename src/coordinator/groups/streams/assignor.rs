@@ -182,8 +182,11 @@ impl<'a> TaskAssignor<'a> {
         let fair_share = (placed + replicas * tasks.len()).div_ceil(self.members.len());
 
         for task in tasks.iter().cycle().take(replicas * tasks.len()) {
-            let processes = self.processes.iter();
-            let lacks_task: Vec<bool> = processes.map(|p| !p.tasks.contains(task)).collect();
+            let lacks_task: Vec<bool> = self
+                .processes
+                .iter()
+                .map(|p| !p.tasks.contains(task))
+                .collect();
             let is_eligible = |index: &usize| lacks_task[self.members[*index].process];
 
             let sticky = self

@@ -9,8 +9,8 @@ use super::plan::SubtopologyPlan;
 use super::*;
 
 fn subtopologies(specs: &[(&str, u32, bool)]) -> BTreeMap<String, SubtopologyPlan> {
-    let parts = specs.iter();
-    parts
+    specs
+        .iter()
         .map(|(id, tasks, stateful)| {
             let tasks = *tasks;
             let stateful = *stateful;
@@ -29,9 +29,9 @@ type Target = BTreeMap<String, TaskAssignment>;
 
 fn assign_and_check(members: &[(String, String)], before: &Target, standbys: u32) -> Target {
     let parts = subtopologies(&[("0", 7, false), ("1", 10, true)]);
-    let members = members.iter();
     let target = assign(&TaskAssignorInput {
         members: members
+            .iter()
             .map(|(id, process)| (id.as_str(), process.as_str()))
             .collect(),
         subtopologies: &parts,
@@ -122,8 +122,8 @@ fn a_task_only_moves_if_it_must() {
     // A stateful task goes to a member with its standby, if that member may have one more.
     let lost = first["m3"].active.iter().filter(|(part, _)| part == "1");
     let promoted = lost.filter(|task| {
-        let mut members = next.iter();
-        members.any(|(id, tasks)| tasks.active.contains(task) && first[id].standby.contains(task))
+        next.iter()
+            .any(|(id, tasks)| tasks.active.contains(task) && first[id].standby.contains(task))
     });
     assert!(promoted.count() > 0);
 }

@@ -91,8 +91,10 @@ impl StreamsGroup {
             .instance
             .as_ref()
             .and_then(|i| self.common.static_members.get(i));
-        let mut members = self.common.members.keys();
-        members.all(|id| *id == request.member || Some(id) == holder)
+        self.common
+            .members
+            .keys()
+            .all(|id| *id == request.member || Some(id) == holder)
     }
 
     /// Handles the heartbeat of a member that joins or stays: updates its metadata and the target,

@@ -51,8 +51,8 @@ fn check(
     };
     assert_eq!(actual, expected, "{:?}", plan.problem);
 
-    let subtopologies = plan.subtopologies.into_iter();
-    subtopologies
+    plan.subtopologies
+        .into_iter()
         .map(|(id, subtopology)| (id, subtopology.task_count))
         .collect()
 }

@@ -150,7 +150,6 @@ pub(super) fn topology(group: &str, topology: &Topology) -> CoordinatorRecord {
 
 /// Converts a subtopology to its form in a record.
 fn encode_subtopology(subtopology: &Subtopology) -> StreamsSubtopology<'_> {
-    let groups = subtopology.copartition_groups.iter();
     StreamsSubtopology {
         subtopology_id: &subtopology.id,
         source_topics: subtopology.sources.iter().map(String::as_str).collect(),
@@ -166,7 +165,9 @@ fn encode_subtopology(subtopology: &Subtopology) -> StreamsSubtopology<'_> {
             .iter()
             .map(Into::into)
             .collect(),
-        copartition_groups: groups
+        copartition_groups: subtopology
+            .copartition_groups
+            .iter()
             .map(|group| StreamsCopartitionGroup {
                 source_topics: group.sources.iter().copied().collect(),
                 source_topic_regex: Array::default(),

@@ -125,10 +125,11 @@ impl StreamsGroup {
             }
             (OffsetsKey::StreamsGroupTopology(_), Some(value)) => {
                 let value = StreamsGroupTopologyValue::decode(value)?;
-                let subtopologies = value.subtopologies.iter();
                 self.topology = Some(Topology {
                     epoch: value.epoch,
-                    subtopologies: subtopologies
+                    subtopologies: value
+                        .subtopologies
+                        .iter()
                         .map(|subtopology| (&subtopology).into())
                         .collect(),
                 });
@@ -173,7 +174,6 @@ impl StreamsGroup {
     ) -> Result<(), corelog_wire::Error> {
         let value = StreamsGroupMemberMetadataValue::decode(value)?;
         let endpoint = value.user_endpoint.as_ref();
-        let tags = value.client_tags.iter();
         let metadata = StreamsMemberMetadata {
             instance: value.instance_id.map(str::to_owned),
             rack: value.rack_id.map(str::to_owned),
@@ -185,7 +185,9 @@ impl StreamsGroup {
             topology_epoch: value.topology_epoch,
             process: value.process_id.to_owned(),
             endpoint: endpoint.map(|endpoint| (endpoint.host.to_owned(), endpoint.port)),
-            tags: tags
+            tags: value
+                .client_tags
+                .iter()
                 .map(|tag| (tag.key.to_owned(), tag.value.to_owned()))
                 .collect_tree(),
         };

@@ -166,7 +166,6 @@ fn build_group(result: &Result<ShareGroupDescription, ErrorCode>) -> DescribedSh
 
 /// Builds one member of the ShareGroupDescribe response.
 fn build_member(member: &ShareMemberDescription) -> ShareGroupDescribeMember<'_> {
-    let topics = member.assigned.iter();
     ShareGroupDescribeMember {
         member_id: &member.id,
         rack_id: member.rack.as_deref(),
@@ -175,7 +174,9 @@ fn build_member(member: &ShareMemberDescription) -> ShareGroupDescribeMember<'_>
         client_host: &member.client.host,
         subscribed_topic_names: member.topics.iter().map(String::as_str).collect(),
         assignment: ShareGroupDescribeAssignment {
-            topic_partitions: topics
+            topic_partitions: member
+                .assigned
+                .iter()
                 .map(
                     |(topic_id, name, partitions)| ShareGroupDescribeTopicPartitions {
                         topic_id: *topic_id,

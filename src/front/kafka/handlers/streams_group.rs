@@ -524,7 +524,6 @@ fn build_member(member: &StreamsMemberDescription) -> StreamsGroupDescribeMember
             .collect()
     }
 
-    let tags = member.tags.iter();
     StreamsGroupDescribeMember {
         member_id: &member.id,
         member_epoch: member.epoch,
@@ -535,7 +534,11 @@ fn build_member(member: &StreamsMemberDescription) -> StreamsGroupDescribeMember
         topology_epoch: member.topology_epoch,
         process_id: &member.process,
         user_endpoint: member.endpoint.as_ref().map(endpoint_to_wire),
-        client_tags: tags.map(|(key, value)| KeyValue { key, value }).collect(),
+        client_tags: member
+            .tags
+            .iter()
+            .map(|(key, value)| KeyValue { key, value })
+            .collect(),
         task_offsets: task_offsets_to_wire(&member.offsets),
         task_end_offsets: task_offsets_to_wire(&member.end_offsets),
         assignment: assignment_to_wire(&member.assigned),

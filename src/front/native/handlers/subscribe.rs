@@ -301,9 +301,13 @@ impl SubscriptionStream {
             return SubscriptionEvent::Keepalive;
         };
 
-        let parts = self.request.parts.iter();
         let full_fetch = FullFetch {
-            parts: parts.map(|partition| Ok(partition.part)).collect(),
+            parts: self
+                .request
+                .parts
+                .iter()
+                .map(|partition| Ok(partition.part))
+                .collect(),
             options: FetchOptions {
                 source: FetchSource::Leader,
                 isolation: self.request.isolation,
