@@ -1,6 +1,9 @@
 //! The pages under `docs/reference` are made from the code's tables, and must be current. To write
 //! them again: `CORELOG_REWRITE=1 cargo test --test cli reference::`.
 
+mod findings;
+mod kinds;
+
 use corelog_admin::KAFKA_APIS;
 use corelog_base::NodeId;
 use corelog_client::{Client, ClientOptions};
@@ -96,20 +99,83 @@ fn values(definition: &ConfigDefinition) -> String {
     }
 }
 
+/// Returns the default, with its condition if it depends on the cluster.
 fn default(definition: &ConfigDefinition) -> String {
-    definition.default.map_or("not set".to_owned(), code)
+    let value = definition.default.map_or("not set".to_owned(), code);
+    match definition.name {
+        "default.replication.factor"
+        | "offsets.topic.replication.factor"
+        | "transaction.state.log.replication.factor" => {
+            format!("`3`; {value} until there are three nodes")
+        }
+        "auto.create.topics.enable" => format!("`false`; {value} on loopback"),
+        _ => value,
+    }
 }
 
-/// Of topics or of groups.
+/// Returns what the page adds to the text that DescribeConfigs reports for a setting.
+fn setting_note(definition: &ConfigDefinition) -> &'static str {
+    match definition.name {
+        "min.insync.replicas" => {
+            " A majority of the replicas always must, also with acks=1. So with three replicas, \
+             Kafka's usual 2 is no safer than 1, and 3 refuses acks=all while any replica is out \
+             of sync."
+        }
+        _ => "",
+    }
+}
+
+/// Returns whether a setting changes anything. The others are accepted for Kafka's tools.
+fn has_effect(definition: &ConfigDefinition) -> bool {
+    let text = definition.description();
+    let phrases = ["Accepted without effect", "Accepted;", "has no effect here"];
+    !phrases.iter().any(|phrase| text.contains(phrase))
+}
+
+/// Lists each setting without effect once. A broker setting shares the row of the setting whose
+/// default it is.
+fn ineffective_settings_table() -> String {
+    let mut listed = Vec::new();
+    let mut rows = Vec::new();
+    for (owner, definitions) in [
+        ("topic", topic_definitions()),
+        ("group", group_definitions()),
+        ("broker", broker_definitions()),
+    ] {
+        for definition in definitions {
+            if has_effect(definition) || listed.contains(&definition.name) {
+                continue;
+            }
+
+            let synonyms = definition.synonyms.iter().map(|(name, _)| *name);
+            listed.extend(synonyms.clone());
+
+            let text = definition.description();
+            let reason = text
+                .split_once([':', ';'])
+                .map_or(text, |(_, reason)| reason);
+            rows.push(vec![
+                code(definition.name),
+                owner.to_owned(),
+                codes(synonyms),
+                reason.trim_matches([' ', '.']).to_owned(),
+            ]);
+        }
+    }
+
+    table(&["setting", "of a", "broker setting", "why"], rows)
+}
+
+/// Lists the settings of topics or of groups that have an effect.
 fn settings_table(definitions: &[ConfigDefinition]) -> String {
-    let rows = definitions.iter().map(|d| {
+    let rows = definitions.iter().filter(|d| has_effect(d)).map(|d| {
         let inherited = codes(d.synonyms.iter().map(|(name, _)| name));
         vec![
             code(d.name),
             default(d),
             values(d),
             inherited,
-            d.documentation.to_owned(),
+            d.documentation.to_owned() + setting_note(d),
         ]
     });
 
@@ -118,6 +184,15 @@ fn settings_table(definitions: &[ConfigDefinition]) -> String {
         rows,
     )
 }
+
+/// The headings of the cells that [`broker_row`] returns.
+const BROKER_COLUMNS: [&str; 5] = [
+    "setting",
+    "default",
+    "values",
+    "scope, changed at",
+    "meaning",
+];
 
 fn broker_row(definition: &ConfigDefinition) -> Vec<String> {
     let mut file = StaticBrokerConfig::new(NodeId(0));
@@ -135,7 +210,7 @@ fn broker_row(definition: &ConfigDefinition) -> Vec<String> {
         "start"
     };
 
-    let mut meaning = definition.description().to_owned();
+    let mut meaning = definition.description().to_owned() + setting_note(definition);
     let inherits = |other: &&ConfigDefinition| {
         other
             .synonyms
@@ -175,15 +250,9 @@ fn settings() {
 
     let (told, set): (Vec<_>, Vec<_>) = broker_definitions()
         .iter()
+        .filter(|d| has_effect(d))
         .partition(|d| d.access == ConfigAccess::Informational);
-    let head = [
-        "setting",
-        "default",
-        "values",
-        "scope, changed at",
-        "meaning",
-    ];
-    let broker = table(&head, set.into_iter().map(broker_row));
+    let broker = table(&BROKER_COLUMNS, set.into_iter().map(broker_row));
     let told = told
         .into_iter()
         .map(|d| vec![code(d.name), d.documentation.to_owned()]);
@@ -191,25 +260,27 @@ fn settings() {
 
     let topic = settings_table(topic_definitions());
     let group = settings_table(group_definitions());
+    let ineffective = ineffective_settings_table();
 
     let page = format!(
         "# Settings
 
 There are settings of the [node](#node), the [broker](#broker), a [topic](#topic) and a [group](#group). Times and sizes
 take units, such as `7d` or `64MiB`. `corelog config explain` shows the values that a node would start with, and names
-each of Kafka's settings that has no effect.
+each of Kafka's settings that has [no effect](#without-effect).
 
 ## Node
 
 corelog's own settings, read at the start. `kafka.listen` is `listen` in the section `[kafka]` of the file,
-`CORELOG_KAFKA__LISTEN` in the environment, and `-s kafka.listen=VALUE` on the command line. A later one of these wins.
+`CORELOG_KAFKA__LISTEN` in the environment, and `-s kafka.listen=VALUE` on the command line.
+A flag beats the environment, which beats the file.
 
 {node}
 ## Broker
 
 These have Kafka's names. Write them in the section `[broker]` of the file, in a `server.properties`, as
-`CORELOG_BROKER__NUM_PARTITIONS`, or as `-s broker.num.partitions=3`. `kafka-configs.sh` changes those marked \"any time\"
-while the cluster runs. A setting whose scope is \"cluster\" has one value for all nodes.
+`CORELOG_BROKER__NUM_PARTITIONS`, or as `-s broker.num.partitions=3`. `corelog cluster config set KEY VALUE` changes those
+marked \"any time\" while the cluster runs. A setting whose scope is \"cluster\" has one value for all nodes.
 
 {broker}
 ### Read-only
@@ -225,10 +296,15 @@ takes that of the broker setting, and else the default.
 {topic}
 ## Group
 
-Set them with `kafka-configs.sh --entity-type groups`. A group without its own value takes that of the broker setting,
+Set them with `corelog group config set GROUP KEY=VALUE`. A group without its own value takes that of the broker setting,
 and else the default.
 
-{group}"
+{group}
+## Without effect
+
+These are accepted, so that tools and files written for Kafka keep working.
+
+{ineffective}"
     );
     check("settings.md", &page);
 }
