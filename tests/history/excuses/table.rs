@@ -34,8 +34,8 @@ super::row::define_excuses! {
     }
     BeyondRetention {
         waives: "Records are missing that were old enough, or had enough bytes behind them.",
-        manual: "those in which every record is older than `retention.ms`, and the oldest ones as \
-            long as `retention.bytes` are left without them",
+        manual: "It deletes a segment once all its records are older than `retention.ms`, or once \
+            the newer segments hold `retention.bytes`.",
     }
     SupersededInHistory {
         waives: "A compacted partition lacks a record that is aborted, or not the last of its \
