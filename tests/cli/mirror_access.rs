@@ -56,6 +56,54 @@ fn await_values(address: &str, topic: &str, expected: &str) {
 }
 
 #[test]
+fn the_status_names_only_what_its_reader_may_describe() {
+    let source = Broker::start();
+    until_success(&source.address, &words("topic create t secret-topic -p 1"));
+    run_ok(&source, &words("produce t"), "a\n");
+    for group in ["own", "secret-group"] {
+        until_success(
+            &source.address,
+            &words(&format!("group seek {group} -t t --to start")),
+        );
+    }
+
+    // A group with a member has a difference besides its verdict.
+    let mut member = Command::new(BINARY);
+    member
+        .args(words("consume t -g secret-group -b"))
+        .arg(&source.address);
+    let _member = ChildGuard::from(member.stdout(Stdio::null()).spawn().unwrap());
+
+    let node = SecureNode::start(&[]);
+    node.create_user("tenant");
+    node.run_ok("acl allow tenant --read t --group own");
+    node.run_ok("acl allow tenant --operation describe --cluster");
+
+    let file = node.path("source.properties");
+    fs::write(&file, format!("bootstrap.servers={}\n", source.address)).unwrap();
+    let mut mirror = Command::new(BINARY);
+    mirror.args(with_source("run --topics *", file.to_str().unwrap()));
+    mirror
+        .args(["-b", &node.address, "-F"])
+        .arg(node.security_dir().join("client.properties"));
+    let _mirror = ChildGuard::from(mirror.spawn().unwrap());
+    node.run_until("mirror status --format json", |(_, out, _)| {
+        out.contains("group 'secret-group'")
+    });
+
+    // The first topics carry the differences of groups, and `t` is one of them.
+    let (_, out, error) = node.run_until(
+        "mirror status -F tenant.java --format json",
+        |(_, out, _)| out.contains("\"own\"") && out.contains("blocking"),
+    );
+    assert!(
+        !out.contains("secret") && !error.contains("secret"),
+        "{out}{error}"
+    );
+    assert!(out.contains("groups that you may not describe"), "{out}");
+}
+
+#[test]
 fn a_way_back_ends_without_the_source_and_a_new_standby_takes_over() {
     let mut old = pair_with_a_record();
     let mirror = old.start_mirror(&["--topics", "t"]);

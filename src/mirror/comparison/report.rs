@@ -3,6 +3,10 @@
 //!
 //! Leaders keep the report in memory, also at a reversed standby. While a part of the comparison
 //! fails, the report keeps that part's last result for `failover`.
+//!
+//! A leader filters the report by its reader's ACLs, in `mirror_report.rs` of `corelog-admin`. So a
+//! message must write names as `group 'NAME'`, `topic 'NAME'` or `NAME-3`, and a new key that holds
+//! names needs a rule there.
 
 use std::cmp::Reverse;
 

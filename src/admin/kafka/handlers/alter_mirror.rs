@@ -1,9 +1,10 @@
 //! AlterMirror: creates mirrored topics, changes their roles, lists them, and describes their
 //! partitions.
 
+use bytes::Bytes;
 use corelog_base::{MirrorPartitionStatus, MirrorTarget, TopicId};
 use corelog_broker::{Error, admin_requests};
-use corelog_cluster::AclOperation::{Alter, ClusterAction};
+use corelog_cluster::AclOperation::{Alter, ClusterAction, Describe};
 use corelog_cluster::{MirrorRequest, ResourceType};
 use corelog_front::Reply;
 use corelog_front::RequiredAcls;
@@ -17,6 +18,7 @@ use corelog_wire::kafka::{
 };
 
 use super::create_topics::parse_topic_spec;
+use super::mirror_report::ReportFilter;
 use super::mutation_quota;
 
 /// The target size of one page of mirrored topics. A page ends with the topic that reaches it.
@@ -252,7 +254,30 @@ async fn describe_partitions(
         .broker
         .mirror_statuses(collect_valid(&keys))
         .await;
-    merge_outcomes(keys, statuses)
+    let mut statuses = merge_outcomes(keys, statuses);
+
+    for status in statuses.iter_mut().flatten() {
+        if let Some((report, age)) = status.detail.take() {
+            status.detail = filter_report(call, &report).map(|visible| (visible, age));
+            // A request may cover many large reports, and this core also serves other clients.
+            call.context.broker.runtime().yield_now().await;
+        }
+    }
+    statuses
+}
+
+/// Returns a comparison report without the groups and topics that the client may not describe.
+fn filter_report(call: &KafkaCall, report: &[u8]) -> Option<Bytes> {
+    let authorizer = call
+        .authorizer()
+        .requiring(RequiredAcls::on_topic(Describe).and_group(Describe));
+    call.context.broker.image(|image| {
+        let filter = ReportFilter {
+            is_visible: &|kind, name| authorizer.is_visible(image, kind, name),
+            is_topic: &|name| image.topic_named(name).is_some(),
+        };
+        filter.apply(report)
+    })
 }
 
 /// Builds the response entry for the creation of one mirrored topic.

@@ -32,6 +32,7 @@ pub(super) mod list_transactions;
 mod logger;
 pub(super) mod mirror_offsets;
 pub(super) mod mirror_pair;
+mod mirror_report;
 mod mutation_quota;
 pub(super) mod offset_delete;
 mod policy;
