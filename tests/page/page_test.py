@@ -246,6 +246,18 @@ def check_tiered_topics(browser):
     assert shown == [[], ["orders", "bucket error", "100 B", "200 B", "30 B", "40 s"]], shown
 
 
+def check_disk_and_steps(browser):
+    disk = {"total_bytes": 10**12, "free_bytes": 10**12 - 10**9, "reserve_bytes": 0, "full_in_seconds": 4 * 86400}
+    shown = browser.run(f"""import('{PAGE}page/cluster.js').then(async ({{ clusterView }}) => {{
+        const [view, status] = [clusterView(), await (await fetch('{PAGE}api/status')).json()];
+        status.nodes.forEach((node) => node.figures && (node.figures.disk = {json.dumps(disk)}));
+        view.update({{ ...status, slowest_node: 1 }});
+        return [...view.node.querySelectorAll('.card:last-child, .legend > span')].map((part) => part.textContent);
+    }})""")
+    assert "<1 % used" in shown[0] and "full in 4 days at this rate" in shown[0], shown
+    assert [step.split()[0] for step in shown[1:]] == ["queue", "hop", "flush", "replication", "send"], shown
+
+
 def check_outages(browser, nodes):
     click(browser, "Cluster")
     nodes[2].kill()
@@ -281,6 +293,7 @@ def main():
         check_order_of_notes(browser)
         check_throttled_clients(browser)
         check_tiered_topics(browser)
+        check_disk_and_steps(browser)
         check_outages(browser, nodes)
     print(f"the status page works; screenshots are in {DIR}")
 

@@ -131,6 +131,20 @@ def check_wide_tail(browser):
     assert requests(browser, "records?topic=events") == asked, "a tail outlives its view"
 
 
+def check_shown_forms_are_found(browser):
+    header = b"\0\0\0\0\x07"
+    payloads = [b'{"price":19.90}', b"\x06ann\x06<b>"]
+    records = [{"key_hex": f"000{n}", "value_hex": (header + one).hex(), "timestamp": FIRST_MS + n} for n, one in enumerate(payloads)]
+    corelog("produce", "wide", "-p", "0", "-f", "json", given="\n".join(map(json.dumps, records)).encode())
+
+    document, avro = '{\n  "price": 19.90\n}', ["······ann·<b>", (header + payloads[1]).hex(" ")]
+    assert search(browser, "20 B, schema id 7", partition=0, offset="0,000") == [document, *avro]
+    check_looks(browser, "schemas")
+    assert search(browser, "0 @ 0", partition=0, text=document) == [document]
+    for fields in [{"text": avro[0]}, {"text": avro[1]}, {"key": "00 01"}, {"time": "2024-05-06T07:00:00.001"}]:
+        assert search(browser, "07:00:00.001", partition=0, **fields) == avro, fields
+
+
 def check_outcomes(browser):
     """How the outcomes look. tests/cli/status/transactions.rs checks them with real transactions."""
     record = {"topic": "t", "partition": 0, "offset": "1", "timestamp_ms": FIRST_MS, "key": None, "value": {"text": "paid"}}
@@ -186,6 +200,7 @@ def main():
         check_formats_and_links(browser)
         check_tail(browser)
         check_wide_tail(browser)
+        check_shown_forms_are_found(browser)
         check_outcomes(browser)
         check_newest(browser, nodes)
         assert browser.errors == [], browser.errors

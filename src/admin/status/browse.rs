@@ -383,7 +383,7 @@ fn select_partition(
         .filter
         .key
         .as_ref()
-        .map(|key| key_partition(key, count));
+        .map(|key| key_partition(key.likely_key(), count));
     let partition = search.partition.or(by_key).unwrap_or(PartitionIndex(0));
 
     match topic.partition(partition) {

@@ -6,6 +6,8 @@ use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_record::{BatchHeader, Record, RecordIter, iter_batches, records_section};
 use serde_json::{Value, json};
 
+use super::field_search::SearchTerm;
+use super::record_field::field_json;
 use super::transactions::TransactionalBatch;
 
 /// The maximum number of records in one response.
@@ -27,9 +29,9 @@ const SCANNED_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct RecordSearchFilter {
     /// The exact key that the record must have.
-    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) key: Option<SearchTerm>,
     /// A text that the key or the value must contain, ignoring case.
-    pub(crate) uppercase_text: Option<String>,
+    pub(crate) text: Option<SearchTerm>,
     /// The offset of the only record to return.
     pub(crate) offset: Option<Offset>,
 }
@@ -37,20 +39,15 @@ pub(crate) struct RecordSearchFilter {
 impl RecordSearchFilter {
     /// Returns whether the record meets all conditions.
     fn matches(&self, record: &Record<'_>) -> bool {
-        // Binary formats such as Avro have text between their other bytes.
-        let has_text = |text: &str| {
-            let fields = [record.key, record.value].into_iter().flatten();
-            let mut runs = fields.flat_map(<[u8]>::utf8_chunks);
-            let contains = |run: &str| run.to_uppercase().contains(text);
-            runs.any(|run| {
-                contains(run.valid())
-                    || unescape_json(run.valid()).is_some_and(|run| contains(&run))
-            })
+        let has_key = |term: &SearchTerm| record.key.is_some_and(|key| term.equals(key));
+        let has_text = |term: &SearchTerm| {
+            let mut fields = [record.key, record.value].into_iter().flatten();
+            fields.any(|field| term.occurs_in(field))
         };
 
         self.offset.is_none_or(|offset| offset == record.offset)
-            && (self.key.is_none() || self.key.as_deref() == record.key)
-            && self.uppercase_text.as_deref().is_none_or(has_text)
+            && self.key.as_ref().is_none_or(has_key)
+            && self.text.as_ref().is_none_or(has_text)
     }
 
     /// Returns the length at which keys and values are truncated, which is larger for a single
@@ -61,14 +58,6 @@ impl RecordSearchFilter {
             None => FIELD_BYTES_MAX,
         }
     }
-}
-
-/// Re-encodes a JSON text without its Unicode escapes, which some writers use for every letter
-/// beyond ASCII. Returns `None` if the text has no such escape, is too long, or is not JSON.
-fn unescape_json(text: &str) -> Option<String> {
-    let is_escaped = text.len() <= SINGLE_RECORD_FIELD_BYTES_MAX && text.contains("\\u");
-    let value: Value = serde_json::from_str(is_escaped.then_some(text)?).ok()?;
-    Some(value.to_string())
 }
 
 /// A record that a scan has selected.
@@ -227,48 +216,6 @@ fn record_json(record: &Record<'_>, field_bytes_max: usize) -> Value {
     })
 }
 
-/// Returns the first `bytes_max` bytes of a key or a value as JSON. They are `text` if they are
-/// UTF-8 without control characters other than white space and colour codes, and otherwise `hex`.
-fn field_json(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
-    let Some(bytes) = bytes else {
-        return Value::Null;
-    };
-
-    let is_truncated = bytes.len() > bytes_max;
-    let prefix = &bytes[..bytes.len().min(bytes_max)];
-    let text = match str::from_utf8(prefix) {
-        // The truncation has split the last character.
-        Err(error) if is_truncated && error.error_len().is_none() => {
-            str::from_utf8(&prefix[..error.valid_up_to()]).ok()
-        }
-        text => text.ok(),
-    };
-
-    let is_plain = |c: char| !c.is_control() || matches!(c, '\n' | '\r' | '\t' | '\x1b');
-    let is_text = |text: &&str| {
-        // Check escapes in the full bytes, because the last code may extend beyond the prefix.
-        let mut escapes = text.match_indices('\x1b');
-        text.chars().all(is_plain)
-            && escapes.all(|(position, _)| is_colour_code(&bytes[position..]))
-    };
-
-    match text.filter(is_text) {
-        Some(text) => json!({ "text": text, "bytes": bytes.len(), "is_cut": is_truncated }),
-        None => {
-            let hex: Vec<String> = prefix.iter().map(|byte| format!("{byte:02x}")).collect();
-            json!({ "hex": hex.join(" "), "bytes": bytes.len(), "is_cut": is_truncated })
-        }
-    }
-}
-
-/// Returns whether the bytes start with a terminal's escape code for a colour, or for erasing the
-/// rest of the line, which `grep` adds.
-fn is_colour_code(bytes: &[u8]) -> bool {
-    let rest = bytes.strip_prefix(b"\x1b[").unwrap_or_default();
-    let final_byte = rest.iter().find(|byte| !matches!(byte, b'0'..=b';'));
-    matches!(final_byte, Some(b'm' | b'K'))
-}
-
 #[cfg(test)]
 mod tests {
     use corelog_record::{BatchBuilder, Codec};
@@ -290,7 +237,7 @@ mod tests {
     fn a_scan_goes_on_after_the_last_record_that_it_shows() {
         let check = |from, key: Option<&str>, first: &str, count: usize, next: i64| {
             let filter = RecordSearchFilter {
-                key: key.map(Into::into),
+                key: key.map(SearchTerm::new),
                 ..RecordSearchFilter::default()
             };
             let mut scan = RecordScan::new(PartitionIndex(0), Offset(from), filter);
@@ -326,7 +273,7 @@ mod tests {
 
     fn search(text: &str, batches: &[u8]) -> RecordScan {
         let filter = RecordSearchFilter {
-            uppercase_text: Some(text.to_uppercase()),
+            text: Some(SearchTerm::new(text)),
             ..RecordSearchFilter::default()
         };
         let mut scan = RecordScan::new(PartitionIndex(0), Offset(0), filter);
@@ -377,19 +324,5 @@ mod tests {
             (1, SINGLE_RECORD_FIELD_BYTES_MAX)
         );
         assert!(scan_from(2).is_empty());
-    }
-
-    #[test]
-    fn only_text_is_shown_as_text() {
-        let red = "\x1b[1;31mno\x1b[m";
-        assert_eq!(field_json(Some(red.as_bytes()), 99)["text"], red);
-        assert_eq!(field_json(Some(red.as_bytes()), 3)["text"], "\x1b[1");
-        assert_eq!(field_json(Some(b"<b>\n"), 9)["text"], "<b>\n");
-        assert_eq!(field_json(Some(b"\x1b["), 9)["hex"], "1b 5b");
-        assert_eq!(field_json(Some(b"a\xc3"), 9)["hex"], "61 c3");
-
-        let cut = json!({ "text": "a", "bytes": 3, "is_cut": true });
-        assert_eq!(field_json(Some("aü".as_bytes()), 2), cut);
-        assert_eq!(field_json(None, 9), Value::Null);
     }
 }

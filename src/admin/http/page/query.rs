@@ -4,7 +4,9 @@ use std::str::FromStr;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
 
-use crate::status::{ListQuery, RecordSearch, RecordSearchFilter, SearchStart, StatusError};
+use crate::status::{
+    ListQuery, RecordSearch, RecordSearchFilter, SearchStart, SearchTerm, StatusError,
+};
 
 /// The maximum length of a search text, which is compared with each field of each record.
 const SEARCH_BYTES_MAX: usize = 256;
@@ -110,8 +112,12 @@ impl QueryString<'_> {
     fn record_filter(&self) -> Result<RecordSearchFilter, StatusError> {
         let text = self.search_text("text")?;
         Ok(RecordSearchFilter {
-            key: self.parameter_bytes("key")?,
-            uppercase_text: (!text.is_empty()).then(|| text.to_uppercase()),
+            key: self.parameter_bytes("key")?.map(SearchTerm::new),
+            text: if text.is_empty() {
+                None
+            } else {
+                Some(SearchTerm::new(text))
+            },
             offset: self.number("record")?.map(Offset),
         })
     }
@@ -174,7 +180,7 @@ mod tests {
             partition: Some(PartitionIndex(2)),
             from: SearchStart::Offset(Offset(0)),
             filter: RecordSearchFilter {
-                key: Some(b"a b&\xff".to_vec()),
+                key: Some(SearchTerm::new(b"a b&\xff")),
                 ..RecordSearchFilter::default()
             },
         };

@@ -70,6 +70,9 @@ function usedPercent(disk) {
   return Math.floor((100 * used) / Math.max(used + usableBytes(disk), 1));
 }
 
+/** "0 %" would contradict a forecast of when the disk is full. */
+const usedText = (disk) => `${usedPercent(disk) || "<1"} %`;
+
 function usableBytes(disk) {
   return Math.max(disk.free_bytes - disk.reserve_bytes, 0);
 }
@@ -82,9 +85,9 @@ function diskCard(status) {
   const [worst] = measured;
   const { disk } = worst.figures;
   return el("div.card", el("div.faint", measured.length > 1 ? `fullest disk, node ${worst.id}` : "disk"),
-    el("div.value", warnIf(isFilling(worst), `${usedPercent(disk)} %`)), meter(usedPercent(disk), isFilling(worst)),
+    el("div.value", warnIf(isFilling(worst), usedText(disk)), " ", el("small", "used")), meter(usedPercent(disk), isFilling(worst)),
     el("div.axis", el("span", `${bytes(usableBytes(disk))} left`),
-      el("span", disk.full_in_seconds === null ? "not filling" : `full in ${seconds(disk.full_in_seconds)}`)));
+      el("span", disk.full_in_seconds === null ? "not filling" : `full in ${seconds(disk.full_in_seconds)} at this rate`)));
 }
 
 function phases(status) {
@@ -98,7 +101,7 @@ function phases(status) {
     return bar;
   });
   const legend = PHASES.map(([phase, words]) =>
-    el("span", el(`i.${phase}`), el(time(phase) === longest ? "b" : "span", `${words} ${micros(time(phase))}`)));
+    el("span", el(`i.${phase}`), el(time(phase) === longest ? "b" : "span", `${phase} ${micros(time(phase))}`), el("span.faint", ` (${words})`)));
   const where = status.nodes.length > 1 ? ` on node ${status.slowest_node}, the slowest` : "";
   const slowest = status.slowest_produces.length > 0 && table([
     ["slowest requests", (one) => `node ${one.node}, ${seconds(Math.max(status.now_ms - one.at_ms, 0) / 1000)} ago`, "words"],
@@ -125,7 +128,7 @@ function nodes(status) {
     return [warnIf(isBlamed("hot_core"), meter(busiest.busy_percent), `${busiest.busy_percent} % `), cause && topicLink(cause.topic, text)];
   };
   const disk = ({ disk }, isBlamed) => disk.total_bytes > 0 &&
-    warnIf(isBlamed("disk_filling"), meter(usedPercent(disk)), `${usedPercent(disk)} % of ${bytes(disk.total_bytes)}`);
+    warnIf(isBlamed("disk_filling"), meter(usedPercent(disk)), `${usedText(disk)} of ${bytes(disk.total_bytes)}`);
   return section("nodes", "Nodes", null, table([
     ["node", (node) => [el("b", String(node.id)), " ", el("span.faint", name(node.address), node.rack && [", ", name(node.rack)])], "words"],
     ["state", state],

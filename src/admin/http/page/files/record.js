@@ -66,8 +66,8 @@ function recordOrReason({ records: [record], skipped, start, end }, offset, time
   if (timestamp !== undefined && timestamp !== String(record.timestamp_ms)) {
     return gone("another record has its offset now. The topic may have been deleted and created again.");
   }
-  const both = (field) => [content(field), field?.text !== undefined && readable(field) !== field.text &&
-    el("details", el("summary.faint", "as written"), el("pre", plain(field.text)))];
+  const both = (field) => [content(field), (field?.text ?? field?.document) !== undefined && readable(field) !== field.text &&
+    el("details", el("summary.faint", "as written"), el("pre", field.hex ?? plain(field.text)))];
   const transaction = record.transaction && [outcome(record), OUTCOMES[record.transaction][2]];
   const parts = { time: time(record), transaction, key: both(record.key), value: both(record.value), headers: headers(record) };
   return [
@@ -97,11 +97,12 @@ function outcome({ transaction }) {
 
 function time({ timestamp_ms: ms }) {
   const date = new Date(ms);
-  return ms < 0 || isNaN(date) ? String(ms) : date.toLocaleString("sv-SE");
+  return ms < 0 || isNaN(date) ? String(ms) : `${date.toLocaleString("sv-SE")}.${String(ms % 1000).padStart(3, "0")}`;
 }
 
 function headers(record) {
-  const brief = (field) => (field === null ? "null" : (field.hex ?? plain(field.text)) + (field.is_cut ? "…" : ""));
+  const binary = ({ hex, characters }) => (characters ? `${hex} (${characters})` : hex);
+  const brief = (field) => (field === null ? "null" : plain(field.text ?? field.document ?? binary(field)) + (field.is_cut ? "…" : ""));
   return record.header_count > 0 && [
     el("pre", record.headers.map((header) => `${brief(header.key)}: ${brief(header.value)}`).join("\n")),
     record.header_count > record.headers.length && el("span.faint", `and ${record.header_count - record.headers.length} more`),
@@ -111,12 +112,20 @@ function headers(record) {
 function content(field) {
   if (field === null) return el("span.faint", "null");
   const remarks = [
-    field.hex !== undefined && "binary", field.text?.includes("\x1b") && "colour codes hidden", field.is_cut && "cut short",
+    field.hex !== undefined && field.document === undefined && "binary",
+    // Other binary data may happen to begin like a registry's header.
+    field.schema_id && `${field.document ? "" : "probably "}schema id ${field.schema_id}`,
+    field.text?.includes("\x1b") && "colour codes hidden",
+    field.is_cut && "cut short",
   ].filter(Boolean);
-  return [el("pre", field.hex ?? plain(readable(field))), remarks.length > 0 && el("span.faint", `${bytes(field.bytes)}, ${remarks.join(", ")}`)];
+  return [
+    field.characters && el("pre", plain(field.characters)),
+    (field.text ?? field.document) === undefined ? el(field.characters ? "pre.faint" : "pre", field.hex) : el("pre", plain(readable(field))),
+    remarks.length > 0 && el("span.faint", `${bytes(field.bytes)}, ${remarks.join(", ")}`),
+  ];
 }
 
-const readable = (field) => indented(field.text.replace(COLOUR_CODE, ""));
+const readable = (field) => indented((field.text ?? field.document).replace(COLOUR_CODE, ""));
 
 /** Changes only the white space of a JSON object or array. Printing what was parsed would round numbers and reorder keys. */
 function indented(text) {

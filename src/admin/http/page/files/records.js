@@ -12,8 +12,8 @@ export function recordsPart(topic) {
   const field = (label, properties) => el("label", label, withProperties(el("input"), { autocomplete: "off", ...properties }));
   const form = el("form",
     field("partition", { name: "partition", type: "number", min: 0, placeholder: "all" }),
-    field("from offset", { name: "offset", inputMode: "numeric", pattern: "[0-9]*" }),
-    field("or from time (your zone)", { name: "time", type: "datetime-local", step: 1 }),
+    field("from offset", { name: "offset", inputMode: "numeric", pattern: " *[0-9]+(,[0-9]{3})* *" }),
+    field("or from time (your zone)", { name: "time", type: "datetime-local", step: 0.001 }),
     field("key is", { name: "key" }),
     field("key or value contains", { name: "text" }),
     withProperties(el("button", "Show records"), { type: "submit" }),
@@ -23,7 +23,9 @@ export function recordsPart(topic) {
   const show = (node) => content.replaceChildren(node);
   const wanted = () => {
     const fields = Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, value || null]));
-    return { ...fields, topic, time: fields.time && new Date(fields.time).getTime() };
+    // The tables of partitions and groups show offsets with commas.
+    const offset = fields.offset && fields.offset.replace(/[ ,]/g, "");
+    return { ...fields, topic, offset, time: fields.time && new Date(fields.time).getTime() };
   };
   form.onsubmit = (event) => {
     event.preventDefault();
