@@ -22,7 +22,7 @@
 //! | `record_format` | records as text, by a template or as JSON |
 //! | `connection` | the common flags, credentials, and waits for the cluster |
 //! | `values` | one parser for each kind of value |
-//! | `process` | the runtime, signals, the keyboard, and the user's identity |
+//! | `process` | the arguments, the runtime, signals, the keyboard, and the user's identity |
 //! | `output` | errors with exit codes, and escaped text |
 
 // `println!` and `eprintln!` panic on a closed pipe, which ends the process.

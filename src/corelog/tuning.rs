@@ -275,7 +275,8 @@ impl TuneArgs {
             ..invalid_settings(&errors)
         })?;
 
-        let is_overridden = self.data.is_some() || std::env::var_os("CORELOG_DATA").is_some();
+        let is_overridden = self.data.is_some()
+            || std::env::var_os("CORELOG_DATA").is_some_and(|path| !path.is_empty());
         // A relative path in the package's file starts at the service's working directory.
         let data = if file == Some(&package_config) && !is_overridden {
             Path::new(PACKAGE_WORKING_DIR).join(&settings.data_dir)

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod administration;
+mod advice;
 mod authority;
 mod authorization;
 mod bench;
@@ -53,6 +54,7 @@ mod secured;
 mod service;
 mod settings;
 mod shares;
+mod spellings;
 mod status;
 mod status_acls;
 mod tenants;
@@ -70,6 +72,7 @@ mod units;
 mod unknown;
 mod until;
 mod upgrade;
+mod variables;
 mod without_io_uring;
 
 use std::collections::BTreeMap;

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
 use corelog_base::Offset;
 use corelog_client::{
@@ -25,8 +26,9 @@ use crate::output::stdout_writer::StdoutWriter;
 use crate::output::terminal::OutputDevice;
 use crate::process::runtime::run;
 use crate::process::stop_signals::StopSignals;
+use crate::record_format::field_encoding::parse_hex;
 use crate::record_format::json::{COPY_HELP, record_to_json};
-use crate::record_format::template::{RecordTemplate, TEMPLATE_HELP, parse_template};
+use crate::record_format::template::{RecordFormat, TEMPLATE_HELP, parse_record_format};
 use crate::values::offsets::{OFFSET_HELP, OffsetArg, OffsetRangeArg, parse_range};
 use crate::values::selection::{PartitionFilterArgs, TopicNamesArgs};
 
@@ -45,20 +47,30 @@ pub(crate) struct ConsumeArgs {
     from_beginning: bool,
     /// Read as a member of this consumer group, and commit each record once it is printed. In a
     /// partition without a committed offset, --offset sets where to begin: start or end.
-    #[arg(short, long, value_name = "GROUP", conflicts_with_all = ["partitions", "exit_at_end"])]
+    #[arg(short, long, short_alias = 'G', value_name = "GROUP", conflicts_with_all = ["partitions", "exit_at_end"])]
     group: Option<String>,
     /// Print only the records with exactly this key. All selected partitions are read, because
     /// producers differ in how they map keys to partitions.
     #[arg(short, long, value_name = "KEY", conflicts_with = "group")]
     key: Option<OsString>,
+    /// Like --key, for a binary key in hexadecimal, as JSON output and the status page show it.
+    #[arg(long, value_name = "HEX", conflicts_with_all = ["group", "key"], value_parser = |text: &str| parse_hex(text).map(Bytes::from))]
+    key_hex: Option<Bytes>,
     /// Stop after this many records.
-    #[arg(short, long, alias = "max-messages", value_name = "N")]
+    #[arg(
+        short,
+        long,
+        short_alias = 'c',
+        alias = "max-messages",
+        value_name = "N"
+    )]
     num: Option<u64>,
     #[command(flatten)]
     partitions: PartitionFilterArgs,
-    /// How a record is printed. On a terminal, control characters in its fields are escaped.
-    #[arg(short, long = "output-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_template)]
-    f: RecordTemplate,
+    /// How a record is printed: a format, or json. On a terminal, control characters in its fields
+    /// are escaped.
+    #[arg(short, long = "output-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_record_format)]
+    f: RecordFormat,
     /// Stop at the end offset that each partition has when the command starts.
     #[arg(short, long)]
     exit_at_end: bool,
@@ -369,21 +381,27 @@ impl ConsumeArgs {
         }
     }
 
-    /// Returns whether the record has the key of `--key`. True without that flag.
+    /// Returns whether the record has the key of `--key` or `--key-hex`. True without these flags.
     fn matches_key_filter(&self, record: &ConsumedRecord) -> bool {
-        let wanted = self.key.as_deref().map(OsStrExt::as_bytes);
+        let wanted = self
+            .key
+            .as_deref()
+            .map(OsStrExt::as_bytes)
+            .or(self.key_hex.as_deref());
         wanted.is_none() || wanted == record.key.as_deref()
     }
 
     /// Appends the record to `out`, as a line of JSON or by the output template.
     fn format_record(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
-        if self.common.is_json() {
+        if let RecordFormat::Template(template) = &self.f
+            && !self.common.is_json()
+        {
+            template.render(record, self.device, out);
+        } else {
             let start = out.len();
             out.extend_from_slice(record_to_json(record).to_string().as_bytes());
             self.device.escape_from(out, start);
             out.push(b'\n');
-        } else {
-            self.f.render(record, self.device, out);
         }
     }
 }

@@ -159,7 +159,7 @@ pub(crate) fn hint_for_error_code(message: &str) -> Option<String> {
         }
         _ if message.contains("KAFKA_STORAGE_ERROR") => {
             "The broker's disk is full or has failed, or the log is corrupt there: the broker's log shows \
-             which. 'corelog consume -o OFFSET' reads the records after a corrupt range. For a tiered topic, \
+             which. 'corelog consume TOPIC -o OFFSET' reads the records after a corrupt range. For a tiered topic, \
              'corelog tier status' shows lost objects."
         }
         _ if message.contains("OFFSET_NOT_AVAILABLE") => {

@@ -26,7 +26,7 @@ use crate::record_format::json::{
     COPY_HELP, JsonRecord, JsonRecordReader, looks_like_consume_output,
 };
 use crate::record_format::template::{
-    RecordField, RecordTemplate, TEMPLATE_HELP, TemplateRecord, parse_template,
+    RecordField, RecordFormat, TEMPLATE_HELP, TemplateRecord, parse_record_format,
 };
 use crate::values::datetime::parse_time;
 use crate::values::offsets::wall_clock_now;
@@ -50,8 +50,9 @@ const JSON_AS_VALUES_WARNING: &str = "corelog: warning: the input looks like the
 pub(crate) struct ProduceArgs {
     /// The topic for records whose format names none. With -f json, the topic for all records.
     topic: Option<String>,
-    /// The topic as a flag, as Kafka's console producer takes it.
+    /// The topic as a flag, as kcat and Kafka's console producer take it.
     #[arg(
+        short = 't',
         long = "topic",
         value_name = "TOPIC",
         hide = true,
@@ -75,8 +76,8 @@ pub(crate) struct ProduceArgs {
     /// The format of the input records, or json for the output of 'consume --format json'. If the
     /// format has several fields, empty lines are skipped, and a line that lacks a field ends the
     /// command.
-    #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_input_format)]
-    f: InputFormat,
+    #[arg(short, long = "input-format", value_name = "FORMAT", default_value = "%v\\n", value_parser = parse_record_format)]
+    f: RecordFormat,
     /// The encoding of the input. Lines may end with CRLF, and a byte order mark is not stored.
     #[arg(long, value_enum, default_value = "auto", ignore_case = true)]
     encoding: InputEncoding,
@@ -90,7 +91,13 @@ pub(crate) struct ProduceArgs {
     )]
     compression: CompressionArg,
     /// Which replicas must have a record before it counts as written; -1 is all.
-    #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
+    #[arg(
+        long,
+        alias = "request-required-acks",
+        value_enum,
+        default_value = "all",
+        allow_negative_numbers = true
+    )]
     acks: AcksArg,
     /// Records with an empty value become tombstones: their value is null.
     #[arg(short = 'Z', long)]
@@ -100,23 +107,6 @@ pub(crate) struct ProduceArgs {
     quiet: bool,
     #[command(flatten)]
     common: CommonArgs,
-}
-
-/// The value of `produce -f`: a template, or lines of JSON.
-#[derive(Clone)]
-enum InputFormat {
-    Template(RecordTemplate),
-    Json,
-}
-
-/// Parses `json` or a template. The two can't be confused: as a template, `json` has no field and
-/// would be invalid.
-fn parse_input_format(text: &str) -> Result<InputFormat, String> {
-    if text.eq_ignore_ascii_case("json") {
-        Ok(InputFormat::Json)
-    } else {
-        parse_template(text).map(InputFormat::Template)
-    }
 }
 
 /// The values of `--compression`.
@@ -180,10 +170,10 @@ impl ProduceArgs {
     /// input order.
     async fn produce(self) -> Result<(), CommandError> {
         let reader = match &self.f {
-            InputFormat::Template(template) => {
+            RecordFormat::Template(template) => {
                 InputParser::Template(template.to_reader().map_err(CommandError::usage)?)
             }
-            InputFormat::Json => InputParser::Json(JsonRecordReader::default()),
+            RecordFormat::Json => InputParser::Json(JsonRecordReader::default()),
         };
 
         let client = self.common.connect_with(ClientOptions::default()).await?;
@@ -293,10 +283,10 @@ impl ProduceArgs {
 
         if record.topic.is_empty() {
             return Err(CommandError::usage(match self.f {
-                InputFormat::Template(_) => {
+                RecordFormat::Template(_) => {
                     "name a topic: corelog produce TOPIC, or %t in the format".to_owned()
                 }
-                InputFormat::Json => {
+                RecordFormat::Json => {
                     format!(
                         "line {line} of the input has no topic: name one, as in corelog produce TOPIC"
                     )

@@ -15,6 +15,8 @@ use corelog_base::{BYTE_ORDER_MARK, PartitionIndex, TimestampMs};
 use corelog_client::ConsumedRecord;
 use serde_json::{Map, Value, json};
 
+use super::field_encoding::{from_hex, to_hex};
+
 /// The example of copying a topic, in the help of `produce` and `consume`.
 pub(crate) const COPY_HELP: &str = "\
 Copy a topic with its partitions, keys, tombstones, headers, timestamps and binary data:
@@ -168,8 +170,8 @@ fn describe_syntax_error(text: &[u8], error: &serde_json::Error) -> String {
     let reason = error.to_string();
     let reason = reason.split(" at line ").next().unwrap_or_default();
     format!(
-        "it is not JSON ({reason} at column {}): give one record per line, as 'corelog consume --format \
-         json' prints them",
+        "it is not JSON ({reason} at column {}): give one record per line, as 'corelog consume TOPIC \
+         --format json' prints them",
         error.column()
     )
 }
@@ -225,10 +227,7 @@ fn insert_bytes(object: &mut JsonObject, name: &str, bytes: Option<&Bytes>) {
 
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.to_owned(), json!(text)),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-            object.insert(format!("{name}_hex"), json!(hex))
-        }
+        Err(_) => object.insert(format!("{name}_hex"), json!(to_hex(bytes))),
     };
 }
 
@@ -247,13 +246,6 @@ fn take_bytes(object: &mut JsonObject, name: &str) -> Result<Option<Bytes>, Stri
             )),
         },
     }
-}
-
-fn from_hex(hex: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let decode_pair =
-        |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    hex.as_bytes().chunks(2).map(decode_pair).collect()
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 //! Records as text, which `produce` reads and `consume` prints.
 
+pub(crate) mod field_encoding;
 pub(crate) mod json;
 pub(crate) mod template;

@@ -5,6 +5,7 @@ use std::io::{self, BufRead};
 use bytes::Bytes;
 use corelog_client::ConsumedRecord;
 
+use super::field_encoding::FieldEncoding;
 use crate::output::terminal::OutputDevice;
 
 /// The part of a record that a `%` placeholder stands for.
@@ -29,21 +30,49 @@ pub(crate) enum RecordField {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum TemplatePart {
     Text(Vec<u8>),
-    Field(RecordField),
+    Field(RecordField, FieldEncoding),
 }
 
 /// A parsed format string such as `%k:%v`, by which records are printed or read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct RecordTemplate(Vec<TemplatePart>);
 
+/// The value of `-f`: a template, or lines of JSON.
+#[derive(Clone)]
+pub(crate) enum RecordFormat {
+    Template(RecordTemplate),
+    Json,
+}
+
 /// The help on placeholders and escapes, for `produce` and `consume`.
 pub(crate) const TEMPLATE_HELP: &str = "\
 Format: %t topic, %p partition, %o offset, %k key, %v value, %K and %V their lengths,
 %d timestamp in ms, %h headers as k=v,k=v, %H their number, %e leader epoch, %x producer id,
-%y producer epoch, %% a percent sign; \\n \\t \\r \\0 \\\\ and \\xFF stand for single bytes.";
+%y producer epoch, %% a percent sign; \\n \\t \\r \\0 \\\\ and \\xFF stand for single bytes.
+%k{hex}, %v{hex}, %k{base64} and %v{base64} are for binary data; %{ is a brace.";
+
+/// Parses `json` or a template. Refuses the name of any other format, such as `csv`. As a template,
+/// it would be printed instead of each record, and a group would commit those records.
+pub(crate) fn parse_record_format(text: &str) -> Result<RecordFormat, String> {
+    if text
+        .trim_end_matches("\\n")
+        .trim()
+        .eq_ignore_ascii_case("json")
+    {
+        return Ok(RecordFormat::Json);
+    }
+
+    // One mark or one line per record is a way to count records.
+    let is_name =
+        !text.contains(['%', '\\', '\n']) && text.matches(char::is_alphabetic).count() > 1;
+    if is_name {
+        return Err("give json, or a format with a field, such as '%v\\n'".to_owned());
+    }
+    parse_template(text).map(RecordFormat::Template)
+}
 
 /// Parses a format string with `%` placeholders and backslash escapes.
-pub(crate) fn parse_template(text: &str) -> Result<RecordTemplate, String> {
+fn parse_template(text: &str) -> Result<RecordTemplate, String> {
     let mut parts: Vec<TemplatePart> = Vec::new();
     let mut literal = Vec::new();
     let mut chars = text.chars();
@@ -51,11 +80,17 @@ pub(crate) fn parse_template(text: &str) -> Result<RecordTemplate, String> {
         match c {
             '%' => match chars.next() {
                 Some('%') => literal.push(b'%'),
+                Some('{') => literal.push(b'{'),
+                Some('}') => literal.push(b'}'),
                 letter => {
                     if !literal.is_empty() {
                         parts.push(TemplatePart::Text(std::mem::take(&mut literal)));
                     }
-                    parts.push(TemplatePart::Field(parse_placeholder(letter)?));
+                    let field = parse_placeholder(letter)?;
+                    parts.push(TemplatePart::Field(
+                        field,
+                        parse_modifier(field, &mut chars)?,
+                    ));
                 }
             },
             '\\' => literal.push(parse_escape(&mut chars)?),
@@ -77,17 +112,50 @@ fn parse_placeholder(letter: Option<char>) -> Result<RecordField, String> {
         Some('o') => RecordField::Offset,
         Some('k') => RecordField::Key,
         Some('K') => RecordField::KeyLength,
-        Some('v') => RecordField::Value,
-        Some('V') => RecordField::ValueLength,
+        // kcat writes %s and %S.
+        Some('v' | 's') => RecordField::Value,
+        Some('V' | 'S') => RecordField::ValueLength,
         Some('d') => RecordField::Timestamp,
         Some('h') => RecordField::Headers,
         Some('H') => RecordField::HeaderCount,
         Some('e') => RecordField::LeaderEpoch,
         Some('x') => RecordField::ProducerId,
         Some('y') => RecordField::ProducerEpoch,
+        // %T is the timestamp to kcat, but the length of the topic's name to rpk.
+        Some('T') => return Err("%T is not a field; %d is the timestamp".to_owned()),
         Some(other) => return Err(format!("%{other} is not a field; %% is a percent sign")),
         None => return Err("a format cannot end in %; %% is a percent sign".to_owned()),
     })
+}
+
+/// Consumes a modifier such as `{hex}` after a placeholder, if there is one. Refuses rpk's other
+/// modifiers, such as `%d{go[2006]}` and `%h{%k=%v}`. Any other brace is text, as in `%k{%v}`.
+fn parse_modifier(
+    field: RecordField,
+    chars: &mut std::str::Chars<'_>,
+) -> Result<FieldEncoding, String> {
+    let Some(inside) = chars.as_str().strip_prefix('{') else {
+        return Ok(FieldEncoding::Raw);
+    };
+    let rest = inside.trim_start_matches(char::is_alphanumeric);
+    let name = &inside[..inside.len() - rest.len()];
+    let is_modifier = !name.is_empty() && rest.starts_with(['}', '[', '{', '(', '#']);
+    if !is_modifier && field != RecordField::Headers {
+        return Ok(FieldEncoding::Raw);
+    }
+
+    let is_binary = matches!(field, RecordField::Key | RecordField::Value);
+    let (encoding, rest) = match (name, rest.strip_prefix('}')) {
+        ("hex", Some(rest)) if is_binary => (FieldEncoding::Hex, rest),
+        ("base64", Some(rest)) if is_binary => (FieldEncoding::Base64, rest),
+        _ => {
+            return Err(
+                "only %k and %v take a modifier, {hex} or {base64}; %{ is a brace".to_owned(),
+            );
+        }
+    };
+    *chars = rest.chars();
+    Ok(encoding)
 }
 
 /// Consumes the characters after a backslash, and returns the byte that they stand for.
@@ -117,9 +185,10 @@ impl RecordTemplate {
         for part in &self.0 {
             match part {
                 TemplatePart::Text(text) => out.extend_from_slice(text),
-                TemplatePart::Field(field) => {
+                TemplatePart::Field(field, encoding) => {
                     let start = out.len();
                     write_field(*field, record, out);
+                    encoding.encode_from(out, start);
                     device.escape_from(out, start);
                 }
             }
@@ -133,14 +202,14 @@ impl RecordTemplate {
     /// delimiter after it.
     pub(crate) fn to_reader(&self) -> Result<TemplateReader, String> {
         let mut prefix = Vec::new();
-        let mut fields: Vec<(RecordField, Vec<u8>)> = Vec::new();
+        let mut fields: Vec<InputField> = Vec::new();
         for part in &self.0 {
             match part {
                 TemplatePart::Text(text) => match fields.last_mut() {
-                    Some((_, delimiter)) => delimiter.clone_from(text),
+                    Some(last) => last.delimiter.clone_from(text),
                     None => prefix.clone_from(text),
                 },
-                TemplatePart::Field(field) => {
+                TemplatePart::Field(field, encoding) => {
                     let readable = matches!(
                         field,
                         RecordField::Topic
@@ -156,20 +225,21 @@ impl RecordTemplate {
                         );
                     }
 
-                    if fields
-                        .last()
-                        .is_some_and(|(_, delimiter)| delimiter.is_empty())
-                    {
+                    if fields.last().is_some_and(|last| last.delimiter.is_empty()) {
                         return Err("put text between two fields, such as %k:%v\\n".to_owned());
                     }
-                    fields.push((*field, Vec::new()));
+                    fields.push(InputField {
+                        field: *field,
+                        encoding: *encoding,
+                        delimiter: Vec::new(),
+                    });
                 }
             }
         }
 
         match fields.last() {
             None => Err("an input format needs a field, such as %v\\n".to_owned()),
-            Some((_, delimiter)) if delimiter.is_empty() => {
+            Some(last) if last.delimiter.is_empty() => {
                 Err("an input format must end with a delimiter, such as %v\\n".to_owned())
             }
             Some(_) => Ok(TemplateReader::new(prefix, fields)),
@@ -222,12 +292,20 @@ pub(crate) struct TemplateRecord {
     pub(crate) fields: Vec<(RecordField, Bytes)>,
 }
 
+/// One placeholder of an input template.
+struct InputField {
+    field: RecordField,
+    encoding: FieldEncoding,
+    /// The text that ends the field.
+    delimiter: Vec<u8>,
+}
+
 /// Splits input into records and fields, by the delimiters of a template.
 pub(crate) struct TemplateReader {
     /// The literal text before the first field of each record.
     prefix: Vec<u8>,
     /// The fields in order, each with the delimiter that ends it.
-    fields: Vec<(RecordField, Vec<u8>)>,
+    fields: Vec<InputField>,
     /// The number of the line on which the current record begins.
     record_line: u64,
     /// The number of line ends that were consumed.
@@ -235,7 +313,7 @@ pub(crate) struct TemplateReader {
 }
 
 impl TemplateReader {
-    fn new(prefix: Vec<u8>, fields: Vec<(RecordField, Vec<u8>)>) -> Self {
+    fn new(prefix: Vec<u8>, fields: Vec<InputField>) -> Self {
         Self {
             prefix,
             fields,
@@ -251,12 +329,16 @@ impl TemplateReader {
 
     /// Returns the text that ends a record.
     fn record_delimiter(&self) -> &[u8] {
-        self.fields.last().map_or(&[], |(_, end)| end)
+        self.fields.last().map_or(&[], |last| &last.delimiter)
     }
 
     /// Returns whether a record ends with LF, and the format has no CR of its own.
     pub(crate) fn reads_lines(&self) -> bool {
-        let mut texts = self.fields.iter().map(|(_, end)| end).chain([&self.prefix]);
+        let mut texts = self
+            .fields
+            .iter()
+            .map(|field| &field.delimiter)
+            .chain([&self.prefix]);
         self.record_delimiter().ends_with(b"\n") && texts.all(|text| !text.contains(&b'\r'))
     }
 
@@ -308,7 +390,11 @@ impl TemplateReader {
 
         let mut values = Vec::with_capacity(self.fields.len());
         for index in 0..self.fields.len() {
-            let (field, delimiter) = &self.fields[index];
+            let InputField {
+                field,
+                encoding,
+                delimiter,
+            } = &self.fields[index];
             // A field ends with its record at the latest.
             let record_end = self.record_delimiter();
             let is_last = index + 1 == self.fields.len()
@@ -342,6 +428,9 @@ impl TemplateReader {
                 )));
             }
 
+            let bytes = encoding
+                .decode(bytes)
+                .map_err(|reason| invalid_input(format!("field {}: {reason}", index + 1)))?;
             values.push((*field, Bytes::from(bytes)));
             self.lines_read += line_count;
         }

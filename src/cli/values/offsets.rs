@@ -91,6 +91,11 @@ fn parse_offset_arg_at(text: &str, now: TimestampMs) -> Result<OffsetArg, String
     Ok(match text.to_ascii_lowercase().as_str() {
         "start" | "earliest" | "oldest" | "beginning" => OffsetArg::Start,
         "end" | "latest" | "newest" => OffsetArg::End,
+        // These are kcat's spellings.
+        "stored" => return Err("--group reads from a group's committed offsets".to_owned()),
+        t if t.starts_with("s@") || t.starts_with("e@") => {
+            return Err("write a time as @TIME, and a range as @FROM:@TO".to_owned());
+        }
         t if t.starts_with('+') => OffsetArg::AfterStart(number(&text[1..])?),
         t if t.starts_with('-') => OffsetArg::BeforeEnd(number(&text[1..])?),
         t if t.starts_with('@') => OffsetArg::Time(parse_time(&text[1..], now)?),

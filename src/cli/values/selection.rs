@@ -18,8 +18,8 @@ pub(crate) struct TopicNamesArgs {
     /// The topics, by name.
     #[arg(value_name = "TOPIC", required_unless_present = "flagged", value_delimiter = ',', value_parser = parse_list_item)]
     topics: Vec<String>,
-    /// A topic as a flag, as Kafka's tools take it.
-    #[arg(long = "topic", value_name = "TOPIC", hide = true, value_delimiter = ',', value_parser = parse_list_item)]
+    /// A topic as a flag, as kcat and Kafka's tools take it.
+    #[arg(short = 't', long = "topic", value_name = "TOPIC", hide = true, value_delimiter = ',', value_parser = parse_list_item)]
     flagged: Vec<String>,
 }
 

@@ -70,7 +70,7 @@ pub async fn include(
                 mark_as_promoted(sides, destination_topics[&name].id).await?;
                 let text = format!(
                     "counts as promoted. Now create its mirror at the source with \
-                     'corelog mirror promote {name} --reverse'"
+                     'corelog mirror promote {name} --source FILE --reverse'"
                 );
                 lines.push((name, text));
             }

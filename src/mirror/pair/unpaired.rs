@@ -222,7 +222,7 @@ impl UnpairedReason {
 
     /// Returns advice on how to get the topic `name` mirrored.
     fn remedy(&self, name: &str) -> String {
-        let include = format!("'corelog mirror include {name}'");
+        let include = format!("'corelog mirror include {name} --source FILE'");
         match self {
             Self::New => "Wait for 'corelog mirror run', whose --topics must match it.".into(),
             Self::Refused(_) => "'corelog mirror run' tries again once that is corrected.".into(),
@@ -233,7 +233,7 @@ impl UnpairedReason {
                 "If nobody needs the destination's records, delete the topic at the destination."
                     .into()
             }
-            Self::SourceRecovered => format!("Run 'corelog mirror reattach {name}'."),
+            Self::SourceRecovered => format!("Run 'corelog mirror reattach {name} --source FILE'."),
             Self::MirrorDeleted | Self::Excluded => format!("To mirror it, run {include}."),
             Self::PromotedDeleted => {
                 format!("Delete it at the source too, or bring them back with {include}.")

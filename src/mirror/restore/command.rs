@@ -287,8 +287,9 @@ fn check_resumable(record: &TopicRecord, plan: &RestorePlan) -> Result<(), Error
     }
     match plan.new_topic.partitions {
         Some(count) if count.unsigned_abs() > record.topic.partition_count => Err(record.refusal(format_args!(
-            "the bucket has more partitions by now. Add them with 'corelog topic alter {} --partitions {count}'",
-            record.name()
+            "the bucket has more partitions by now. Add them with 'corelog topic add-partitions {} --num {}'",
+            record.name(),
+            count.unsigned_abs() - record.topic.partition_count
         ))),
         _ => Ok(()),
     }
