@@ -15,6 +15,7 @@ use crate::generate::reference::render_markdown;
 use crate::group::command::GroupArgs;
 use crate::mirror::command::MirrorArgs;
 use crate::output::print::print;
+use crate::process::command_line::parse_command_line;
 use crate::produce::command::ProduceArgs;
 use crate::quota::QuotaArgs;
 use crate::run_command;
@@ -78,7 +79,7 @@ enum TopLevelCommand<L: LocalCommand> {
 /// Parses the command line and runs its subcommand. Invalid usage ends the process with code 2.
 pub fn run<L: LocalCommand>() -> ExitCode {
     corelog_logging::install();
-    match CliArgs::<L>::parse().command {
+    match parse_command_line::<CliArgs<L>>().command {
         TopLevelCommand::Local(local) => local.run(),
         TopLevelCommand::Topic(topic) => topic.run(),
         TopLevelCommand::Produce(produce) => produce.run(),
