@@ -290,7 +290,7 @@ DescribeConfigs lists these for Kafka's tools. They report what the node does.
 {told}
 ## Topic
 
-Set them with `corelog topic create -c KEY=VALUE` or `corelog topic alter --set KEY=VALUE`. A topic without its own value
+Set them with `corelog topic create TOPIC -c KEY=VALUE` or `corelog topic alter TOPIC --set KEY=VALUE`. A topic without its own value
 takes that of the broker setting, and else the default.
 
 {topic}

@@ -16,6 +16,7 @@ fn the_formats_and_flags_of_other_tools_work() {
     for (flags, expected) in [
         ("-c 1 -o beginning -f %s/%S", "book/4"),
         ("-c 1 -f %k{base64}:%v{hex}", "AP8=:626f6f6b"),
+        ("-c 1 -f %h{%v}%t{p}%t{id#%o}", "{book}t{p}t{id#0}"),
         ("-c 1 -f %o{%v}%v%{hex%}%t{p=%p}", "0{book}book{hex}t{p=0}"),
         ("-e -f x", "xx"),
         ("-e --key-hex 01", "pen\n"),

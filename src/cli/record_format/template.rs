@@ -51,6 +51,24 @@ Format: %t topic, %p partition, %o offset, %k key, %v value, %K and %V their len
 %y producer epoch, %% a percent sign; \\n \\t \\r \\0 \\\\ and \\xFF stand for single bytes.
 %k{hex}, %v{hex}, %k{base64} and %v{base64} are for binary data; %{ is a brace.";
 
+/// The names of rpk's modifiers, without a width at their end as in `base64` or `big32`.
+const RPK_MODIFIERS: [&str; 14] = [
+    "ascii",
+    "base",
+    "base64raw",
+    "big",
+    "bool",
+    "byte",
+    "go",
+    "hex",
+    "json",
+    "little",
+    "number",
+    "re",
+    "strftime",
+    "unpack",
+];
+
 /// Parses `json` or a template. Refuses the name of any other format, such as `csv`. As a template,
 /// it would be printed instead of each record, and a group would commit those records.
 pub(crate) fn parse_record_format(text: &str) -> Result<RecordFormat, String> {
@@ -139,8 +157,12 @@ fn parse_modifier(
     };
     let rest = inside.trim_start_matches(char::is_alphanumeric);
     let name = &inside[..inside.len() - rest.len()];
-    let is_modifier = !name.is_empty() && rest.starts_with(['}', '[', '{', '(', '#']);
-    if !is_modifier && field != RecordField::Headers {
+    let is_modifier = RPK_MODIFIERS.contains(&name.trim_end_matches(char::is_numeric))
+        && rest.starts_with(['}', '[', '{', '(', '#']);
+    let braced = inside.split('}').next().unwrap_or_default();
+    let is_header_format =
+        field == RecordField::Headers && braced.contains("%k") && braced.contains("%v");
+    if !is_modifier && !is_header_format {
         return Ok(FieldEncoding::Raw);
     }
 
