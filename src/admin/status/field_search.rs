@@ -87,8 +87,9 @@ impl SearchTerm {
         }
 
         // Binary formats such as Avro have text between their other bytes.
-        if self.uppercase.contains(UNPRINTABLE) {
-            return self.occurs_in_text(&printable_characters(field));
+        if self.uppercase.contains(UNPRINTABLE) && self.occurs_in_text(&printable_characters(field))
+        {
+            return true;
         }
         field
             .utf8_chunks()

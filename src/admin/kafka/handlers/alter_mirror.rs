@@ -266,11 +266,13 @@ async fn describe_partitions(
     statuses
 }
 
-/// Returns a comparison report without the groups and topics that the client may not describe.
+/// Returns a comparison report without the names that the client may not describe.
 fn filter_report(call: &KafkaCall, report: &[u8]) -> Option<Bytes> {
-    let authorizer = call
-        .authorizer()
-        .requiring(RequiredAcls::on_topic(Describe).and_group(Describe));
+    let authorizer = call.authorizer().requiring(
+        RequiredAcls::on_transactional_id(Describe)
+            .and_topic(Describe)
+            .and_group(Describe),
+    );
     call.context.broker.image(|image| {
         let filter = ReportFilter {
             is_visible: &|kind, name| authorizer.is_visible(image, kind, name),

@@ -1,4 +1,4 @@
-//! Removes the groups and topics that a client may not describe from a mirror's comparison report.
+//! Removes the names that a client may not describe from a mirror's comparison report.
 //!
 //! The report is the JSON of `ComparisonReport` in `corelog-mirror`, from a process of any version.
 //! That process sees all tenants. The report's users and ACLs stay, because AlterMirror requires
@@ -10,13 +10,13 @@ use bytes::Bytes;
 use corelog_cluster::ResourceType;
 use serde_json::Value;
 
-const HIDDEN_SUBJECT: &str = "a topic or group that you may not describe";
+const HIDDEN_SUBJECT: &str = "a topic, group or transaction that you may not describe";
 const HIDDEN_REMEDY: &str = "Ask an administrator to run 'corelog mirror status'.";
 const HIDDEN_GROUPS_WARNING: &str = "groups that you may not describe are not listed";
 
 /// The view that one client has of the names in a report.
 pub(super) struct ReportFilter<'a> {
-    /// Whether the client may describe the topic or group with this name.
+    /// Whether the client may describe the resource with this name.
     pub(super) is_visible: &'a dyn Fn(ResourceType, &str) -> bool,
     /// Whether this cluster has a topic with this name.
     pub(super) is_topic: &'a dyn Fn(&str) -> bool,
@@ -60,7 +60,8 @@ impl ReportFilter<'_> {
         Some(report.to_string().into())
     }
 
-    /// Reduces a difference that names something hidden to its kind and its severity.
+    /// Reduces a difference that names something hidden to its kind, its severity and its visible
+    /// subjects.
     fn redact_difference(&self, difference: &mut Value) {
         let is_hidden = self.is_hidden(ResourceType::Group, &difference["group"])
             || self.is_hidden(ResourceType::Topic, &difference["topic"])
@@ -70,14 +71,29 @@ impl ReportFilter<'_> {
             return;
         }
 
-        // Clients merge differences by their messages, so each severity needs its own.
         let severity = difference["severity"].as_str().unwrap_or_default();
-        *difference = serde_json::json!({
+        let mut redacted = serde_json::json!({
             "kind": difference["kind"],
             "severity": severity,
-            "message": format!("a difference ({severity}) concerns {HIDDEN_SUBJECT}"),
             "remedy": HIDDEN_REMEDY,
         });
+
+        // Clients select differences by their subjects, and merge those with equal messages.
+        let mut message = format!("a difference ({severity}) concerns {HIDDEN_SUBJECT}");
+        for (key, kind) in [
+            ("topic", ResourceType::Topic),
+            ("group", ResourceType::Group),
+        ] {
+            if let Some(name) = difference[key].as_str()
+                && (self.is_visible)(kind, name)
+            {
+                redacted[key] = name.into();
+                message = format!("{key} '{name}': {message}");
+            }
+        }
+
+        redacted["message"] = message.into();
+        *difference = redacted;
     }
 
     /// Replaces a text that names something hidden.
@@ -92,7 +108,7 @@ impl ReportFilter<'_> {
             .is_some_and(|name| !(self.is_visible)(kind, name))
     }
 
-    /// Returns whether a message names a hidden group, topic or partition.
+    /// Returns whether a message names a hidden group, topic, partition or transactional id.
     fn has_hidden_name(&self, text: &Value) -> bool {
         let text = text.as_str().unwrap_or_default();
         let topics = bare_topic_names(text).filter(|name| (self.is_topic)(name));
@@ -102,6 +118,8 @@ impl ReportFilter<'_> {
         topics.any(|name| !(self.is_visible)(ResourceType::Topic, name))
             || quoted_after(text, "group '")
                 .any(|name| !(self.is_visible)(ResourceType::Group, name))
+            || quoted_after(text, "transaction '")
+                .any(|id| !(self.is_visible)(ResourceType::TransactionalId, id))
     }
 }
 
@@ -113,11 +131,15 @@ fn take_list(report: &mut Value, key: &str) -> Vec<Value> {
     }
 }
 
-/// Returns the text between each occurrence of `opening` and the next quote.
+/// Returns the text between each occurrence of `opening` and its closing quote. A quote before a
+/// letter or digit is an apostrophe within the name.
 fn quoted_after<'a>(text: &'a str, opening: &'a str) -> impl Iterator<Item = &'a str> {
-    text.split(opening)
-        .skip(1)
-        .filter_map(|rest| rest.split('\'').next())
+    text.split(opening).skip(1).map(|rest| {
+        let closing = rest
+            .match_indices('\'')
+            .find(|(position, _)| !rest[position + 1..].starts_with(char::is_alphanumeric));
+        closing.map_or(rest, |(position, _)| &rest[..position])
+    })
 }
 
 /// Returns the words that may be topics, as in `'orders'`, `orders-3` and `orders/3`.
@@ -165,6 +187,8 @@ mod tests {
             "topics 'own', 'secret' and 2 more: the ACLs differ",
             "topic 'secret.elsewhere' is not mirrored",
             "read group 'a secret': timed out",
+            "group 'own's secret' is behind",
+            "transaction 'secret' is open at the source",
         ] {
             let shown = filter(&report_with(text));
             assert!(!shown.to_string().contains("secret"), "{shown}");
@@ -174,6 +198,15 @@ mod tests {
                 "blocking"
             );
         }
+    }
+
+    #[test]
+    fn a_redacted_difference_keeps_its_visible_topic() {
+        let stored = json!({"topic": "own", "group": "secret", "severity": "blocking"});
+        let shown = filter(&json!({"differences": [{"difference": stored}]}));
+
+        assert_eq!(shown["differences"][0]["difference"]["topic"], "own");
+        assert!(!shown.to_string().contains("secret"), "{shown}");
     }
 
     #[test]
