@@ -1,10 +1,11 @@
-"""Runs the tools of docs/works-with.md, one at a time, against three secured nodes."""
+"""Runs the client libraries and tools of docs/works-with.md, one at a time, against three secured nodes."""
 
 import argparse
 import os
 import shutil
 import sys
 
+from client_libraries import aiokafka, kafka_python, kafkajs, sarama, spring
 from debezium import debezium
 from flink import flink
 from http_bridge import http_bridge
@@ -14,7 +15,9 @@ from secure_cluster import SecureCluster
 from web_console import web_console
 from workspace import Workspace
 
-CHECKS = {check.__name__: check for check in [schema_registry, debezium, flink, http_bridge, web_console]}
+LIBRARIES = [kafka_python, aiokafka, kafkajs, sarama, spring]
+TOOLS = [schema_registry, debezium, flink, http_bridge, web_console]
+CHECKS = {check.__name__: check for check in LIBRARIES + TOOLS}
 # The default of nodes that listen beyond loopback, as a reader's do.
 NODE_OPTIONS = ["-s", "broker.auto.create.topics.enable=false"]
 

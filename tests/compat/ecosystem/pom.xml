@@ -12,6 +12,8 @@
     <flink.version>2.2.1</flink.version>
     <flink-kafka.version>5.0.0-2.2</flink-kafka.version>
     <camel.version>4.22.3</camel.version>
+    <spring-kafka.version>4.2.1</spring-kafka.version>
+    <spring-client.version>4.4.0</spring-client.version>
   </properties>
   <profiles>
     <profile>
@@ -45,6 +47,14 @@
         <dependency><groupId>org.apache.camel</groupId><artifactId>camel-kafka</artifactId><version>${camel.version}</version></dependency>
         <dependency><groupId>org.apache.camel</groupId><artifactId>camel-netty-http</artifactId><version>${camel.version}</version></dependency>
         <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>2.0.17</version></dependency>
+      </dependencies>
+    </profile>
+    <profile>
+      <id>spring</id>
+      <dependencies>
+        <dependency><groupId>org.springframework.kafka</groupId><artifactId>spring-kafka</artifactId><version>${spring-kafka.version}</version></dependency>
+        <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-clients</artifactId><version>${spring-client.version}</version></dependency>
+        <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
       </dependencies>
     </profile>
   </profiles>
