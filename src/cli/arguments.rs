@@ -8,6 +8,7 @@ use crate::acl::command::AclArgs;
 use crate::bench::command::BenchArgs;
 use crate::cluster::command::ClusterArgs;
 use crate::consume::command::ConsumeArgs;
+use crate::debug::command::DebugArgs;
 use crate::generate::command::GenerateArgs;
 use crate::generate::completions::CompletionsArgs;
 use crate::generate::man_pages::ManPagesArgs;
@@ -67,6 +68,7 @@ enum TopLevelCommand<L: LocalCommand> {
     #[command(alias = "quotas")]
     Quota(QuotaArgs),
     Bench(BenchArgs),
+    Debug(DebugArgs),
     Generate(GenerateArgs),
     Completions(CompletionsArgs),
     ManPages(ManPagesArgs),
@@ -94,6 +96,7 @@ pub fn run<L: LocalCommand>() -> ExitCode {
         TopLevelCommand::Acl(acl) => acl.run(),
         TopLevelCommand::Quota(quota) => quota.run(),
         TopLevelCommand::Bench(bench) => bench.run(),
+        TopLevelCommand::Debug(debug) => debug.run(),
         TopLevelCommand::Generate(generate) => generate.run(),
         TopLevelCommand::Completions(completions) => completions.run(CliArgs::<L>::command()),
         TopLevelCommand::ManPages(pages) => pages.run(CliArgs::<L>::command()),

@@ -10,6 +10,8 @@
 //! | `produce`, `consume` | write and read records |
 //! | `topic`, `group` | manage topics and consumer groups |
 //! | `cluster`, `top` | inspect and operate the nodes |
+//! | `settings` | shows and changes settings, for `cluster` and `group` |
+//! | `debug` | collects what a bug report needs |
 //! | `mirror`, `tier` | mirror another cluster, and manage the bucket |
 //! | `user`, `acl` | manage logins and permissions |
 //! | `bench` | runs the benchmark |
@@ -34,6 +36,7 @@ mod bench;
 mod cluster;
 mod connection;
 mod consume;
+mod debug;
 mod generate;
 mod group;
 mod mirror;
@@ -42,6 +45,7 @@ mod process;
 mod produce;
 mod quota;
 mod record_format;
+mod settings;
 mod tier;
 mod top;
 mod topic;

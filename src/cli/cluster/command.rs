@@ -5,15 +5,20 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use corelog_base::NodeId;
 use corelog_client::{Client, ClusterHealth, ClusterInfo, ClusterNode, NodeHealth};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::config::ClusterConfigArgs;
+use super::cordon::CordonArgs;
 use super::drain::{DrainArgs, RemoveNodeArgs, UndrainArgs};
+use super::elect::ElectArgs;
 use super::health::HealthArgs;
 use super::log_level::LogLevelArgs;
 use super::may_stop::MayStopArgs;
-use super::moves::MovesArgs;
+use super::moves::{CancelMovesArgs, MovesArgs};
+use super::reassign::MovePartitionsArgs;
 use super::recover::RecoverArgs;
+use super::throttle::ThrottleArgs;
 use super::upgrade::UpgradeArgs;
 use crate::connection::flags::CommonArgs;
 use crate::connection::metadata::LEADERS_WAIT;
@@ -22,7 +27,7 @@ use crate::output::print::{print, print_json, print_stderr};
 use crate::output::terminal::format_table;
 use crate::process::runtime::run;
 
-/// Inspect a cluster, and change its members.
+/// Inspect a cluster, change its members and settings, and move partitions.
 #[derive(Args)]
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
@@ -40,6 +45,16 @@ enum ClusterCommand {
     MayStop(MayStopArgs),
     #[command(visible_alias = "reassignments")]
     Moves(MovesArgs),
+    /// Move partitions, throttle and cancel moves, and elect leaders.
+    #[command(subcommand, alias = "partition")]
+    Partitions(PartitionsCommand),
+    Config(ClusterConfigArgs),
+    /// Give a node no new replicas. It keeps those that it has, and still leads partitions.
+    ///
+    /// This sets the node's cordoned.log.dirs, which 'corelog cluster config list' shows.
+    Cordon(CordonArgs),
+    /// Let a cordoned node get new replicas again.
+    Uncordon(CordonArgs),
     Drain(DrainArgs),
     #[command(visible_alias = "recommission")]
     Undrain(UndrainArgs),
@@ -48,6 +63,18 @@ enum ClusterCommand {
     Recover(RecoverArgs),
     Upgrade(UpgradeArgs),
     LogLevel(LogLevelArgs),
+}
+
+/// The subcommands of `corelog cluster partitions`.
+#[derive(Subcommand)]
+enum PartitionsCommand {
+    Move(MovePartitionsArgs),
+    /// Show the partitions that are being reassigned, as 'corelog cluster moves' does.
+    MoveStatus(MovesArgs),
+    #[command(aliases = ["alter-cancel", "movement-cancel"])]
+    MoveCancel(CancelMovesArgs),
+    Throttle(ThrottleArgs),
+    Elect(ElectArgs),
 }
 
 /// The arguments of `corelog cluster info`.
@@ -65,6 +92,10 @@ impl ClusterArgs {
             ClusterCommand::Health(health) => health.run(),
             ClusterCommand::MayStop(may_stop) => run(may_stop.run()),
             ClusterCommand::Moves(moves) => run(moves.run()),
+            ClusterCommand::Partitions(partitions) => partitions.run(),
+            ClusterCommand::Config(config) => run(config.run()),
+            ClusterCommand::Cordon(node) => run(node.cordon()),
+            ClusterCommand::Uncordon(node) => run(node.uncordon()),
             ClusterCommand::Drain(drain) => run(drain.run()),
             ClusterCommand::Undrain(undrain) => run(undrain.run()),
             ClusterCommand::Remove(remove) => run(remove.run()),
@@ -75,40 +106,28 @@ impl ClusterArgs {
     }
 }
 
+impl PartitionsCommand {
+    fn run(self) -> ExitCode {
+        match self {
+            Self::Move(args) => run(args.run()),
+            Self::MoveStatus(args) => run(args.run()),
+            Self::MoveCancel(args) => run(args.run()),
+            Self::Throttle(args) => run(args.run()),
+            Self::Elect(args) => run(args.run()),
+        }
+    }
+}
+
 impl ClusterInfoArgs {
     /// Prints the cluster's id and its brokers.
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         let (info, health) = client.describe_health().await?;
         let controller = find_active_controller(&client, &info).await;
-        let health_of = |id| find_node_health(&health, id);
         let id = info.cluster_id.clone().unwrap_or_default();
 
         if self.common.is_json() {
-            let brokers: Vec<_> = info
-                .nodes
-                .iter()
-                .map(|node| {
-                    let broker = &node.broker;
-                    json!({
-                        "id": broker.node.0,
-                        "host": broker.host,
-                        "port": broker.port,
-                        "rack": broker.rack,
-                        "fenced": node.fenced,
-                        "reachable": health_of(broker.node).map(|node| node.is_reachable),
-                        "cores": health_of(broker.node).and_then(|node| node.cores),
-                        "leads": health_of(broker.node).map(|node| node.leader_count),
-                        "copies": health_of(broker.node).map(|node| node.replica_count),
-                        "state": node_state(node, &health),
-                    })
-                })
-                .collect();
-            return print_json(&json!({
-                "cluster_id": id,
-                "controller": controller.map(|node| node.0),
-                "brokers": brokers,
-            }));
+            return print_json(&info_to_json(&info, controller, &health));
         }
 
         let rows = info
@@ -124,6 +143,42 @@ impl ClusterInfoArgs {
         );
         print(&format!("CLUSTER\n{id}\n\nBROKERS\n{brokers}"))
     }
+}
+
+/// Fetches the cluster's id and its brokers, as `cluster info --format json` prints them.
+pub(crate) async fn fetch_info_json(client: &Client) -> Result<Value, CommandError> {
+    let (info, health) = client.describe_health().await?;
+    let controller = find_active_controller(client, &info).await;
+    Ok(info_to_json(&info, controller, &health))
+}
+
+fn info_to_json(info: &ClusterInfo, controller: Option<NodeId>, health: &ClusterHealth) -> Value {
+    let health_of = |id| find_node_health(health, id);
+    let brokers: Vec<_> = info
+        .nodes
+        .iter()
+        .map(|node| {
+            let broker = &node.broker;
+            json!({
+                "id": broker.node.0,
+                "host": broker.host,
+                "port": broker.port,
+                "rack": broker.rack,
+                "fenced": node.fenced,
+                "reachable": health_of(broker.node).map(|node| node.is_reachable),
+                "cores": health_of(broker.node).and_then(|node| node.cores),
+                "leads": health_of(broker.node).map(|node| node.leader_count),
+                "copies": health_of(broker.node).map(|node| node.replica_count),
+                "state": node_state(node, health),
+            })
+        })
+        .collect();
+
+    json!({
+        "cluster_id": info.cluster_id.as_deref().unwrap_or_default(),
+        "controller": controller.map(|node| node.0),
+        "brokers": brokers,
+    })
 }
 
 /// Returns the leader of the controller quorum. Prints a warning if the request for it fails.

@@ -171,6 +171,16 @@ async fn format_healthy_summary(
     ))
 }
 
+/// Fetches the health and the hints, as `--format json` prints them.
+pub(crate) async fn fetch_health_json(client: &Client) -> Result<Value, CommandError> {
+    let health = client.health().await?;
+    let reasons = unhealthy_reasons(&health, health.now.or(Some(wall_clock_now())));
+
+    let mut document = health_to_json(&health, &reasons);
+    document["hints"] = HealthHints::fetch(client).await.to_json();
+    Ok(document)
+}
+
 fn health_to_json(health: &ClusterHealth, reasons: &[String]) -> Value {
     let nodes = health.nodes.iter().map(|node| {
         json!({

@@ -1,13 +1,21 @@
-//! `corelog cluster`: reports the nodes' health, and drains, recovers and upgrades them.
+//! `corelog cluster`: reports the nodes' health, and configures, drains, recovers and upgrades
+//! them. It also moves partitions and elects their leaders.
 
 pub(crate) mod command;
+mod config;
+mod cordon;
 mod drain;
 mod drain_stage;
+mod elect;
 mod findings;
-mod health;
+pub(crate) mod health;
 mod hints;
 mod log_level;
 mod may_stop;
-mod moves;
+pub(crate) mod moves;
+mod partition_report;
+mod partition_selection;
+mod reassign;
 mod recover;
-mod upgrade;
+mod throttle;
+pub(crate) mod upgrade;

@@ -1,5 +1,5 @@
-//! `corelog cluster moves`: shows and cancels partition reassignments, and estimates their
-//! progress.
+//! `corelog cluster moves`, `partitions move-status` and `partitions move-cancel`: show and cancel
+//! partition reassignments, and estimate their progress.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,13 +8,18 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use corelog_base::NodeId;
 use corelog_client::{Client, ClusterHealth, Error, PartitionMove, TopicPartition};
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::partition_report::PartitionReport;
+use super::partition_selection::PartitionSelectionArgs;
 use crate::connection::flags::CommonArgs;
-use crate::output::error::{CommandError, check_failures};
+use crate::output::error::CommandError;
 use crate::output::print::{print, print_json};
-use crate::output::terminal::format_table;
+use crate::output::terminal::{format_table, pluralize};
+use crate::values::nodes::{find_node, format_node_ids, node_ids_to_json};
 use crate::values::selection::parse_topic_partition;
+
+const NO_MOVES: &str = "no partition moves\n";
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -27,9 +32,30 @@ const RATE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// waits for.
 #[derive(Args)]
 pub(super) struct MovesArgs {
+    #[command(flatten)]
+    selection: PartitionSelectionArgs,
     /// Cancel the reassignment of a partition, such as orders-3 or orders:3; may be repeated.
-    #[arg(long, value_name = "TOPIC:PARTITION", value_delimiter = ',', value_parser = parse_topic_partition)]
+    #[arg(long, value_name = "TOPIC:PARTITION", value_delimiter = ',', value_parser = parse_topic_partition, conflicts_with_all = ["topics", "partitions"])]
     cancel: Vec<TopicPartition>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Cancel reassignments, so that the partitions keep their replicas. To cancel the moves of a
+/// drain, use 'corelog cluster undrain NODE'.
+#[derive(Args)]
+pub(super) struct CancelMovesArgs {
+    #[command(flatten)]
+    selection: PartitionSelectionArgs,
+    /// Only the moves to or from this node.
+    #[arg(long, value_name = "ID")]
+    node: Option<i32>,
+    /// Allow cancelling every move in the cluster, if neither a topic nor a node is named.
+    #[arg(long)]
+    no_confirm: bool,
+    /// Only show which moves are selected.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -37,105 +63,157 @@ pub(super) struct MovesArgs {
 /// The size in bytes of each replica, by node and partition.
 type ReplicaSizes = BTreeMap<(NodeId, TopicPartition), u64>;
 
+/// A reassignment with its measured progress.
+struct MoveProgress {
+    reassignment: PartitionMove,
+    /// `None` if no node reports the partition's size.
+    estimate: Option<MoveEstimate>,
+    /// The progress in words, or what the reassignment waits for.
+    state: String,
+}
+
 impl MovesArgs {
     /// Prints the reassignments with their progress, or cancels those of `--cancel`.
     pub(super) async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         if !self.cancel.is_empty() {
-            return self.cancel_moves(&client).await;
+            return cancel_moves(&client, &self.cancel)
+                .await
+                .print(&self.common);
         }
 
-        let moves = client.list_moves().await?;
-        let mut rows = Vec::new();
-        let mut values = Vec::new();
-        if !moves.is_empty() {
-            let before = fetch_replica_sizes(&client).await?;
-            tokio::time::sleep(RATE_SAMPLE_INTERVAL).await;
-            let after = fetch_replica_sizes(&client).await?;
-            let health = client.health().await?;
-
-            for reassignment in &moves {
-                let estimate = MoveEstimate {
-                    bytes_left: bytes_remaining(reassignment, &after),
-                    bytes_per_second: bytes_copied(reassignment, &after)
-                        .saturating_sub(bytes_copied(reassignment, &before)),
-                };
-                let is_measured = after
-                    .keys()
-                    .any(|(_, partition)| *partition == reassignment.partition);
-                let state = move_blocker(reassignment, &health).unwrap_or_else(|| {
-                    if is_measured {
-                        estimate.to_string()
-                    } else {
-                        "no node reports its size".to_owned()
-                    }
-                });
-
-                let reason = reassignment.reason.clone().unwrap_or_default();
-                values.push(json!({
-                    "topic": reassignment.partition.topic,
-                    "partition": reassignment.partition.partition.0,
-                    "to": reassignment.adding.iter().map(|node| node.0).collect::<Vec<_>>(),
-                    "from": reassignment.removing.iter().map(|node| node.0).collect::<Vec<_>>(),
-                    "reason": reason,
-                    "bytes_left": is_measured.then_some(estimate.bytes_left),
-                    "bytes_per_second": estimate.bytes_per_second,
-                    "state": state,
-                }));
-                let name = format!(
-                    "{}:{}",
-                    reassignment.partition.topic, reassignment.partition.partition.0
-                );
-                rows.push(vec![
-                    name,
-                    format_node_ids(&reassignment.adding),
-                    format_node_ids(&reassignment.removing),
-                    reason,
-                    state,
-                ]);
-            }
-        }
-
-        match (self.common.is_json(), rows.is_empty()) {
-            (true, _) => print_json(&json!(values)),
-            (false, true) => print("no partition moves\n"),
-            (false, false) => print(&format_table(
-                &["PARTITION", "TO", "FROM", "REASON", "STATE"],
-                &rows,
-            )),
-        }
-    }
-
-    /// Cancels the reassignments that `--cancel` names, and prints the outcome of each.
-    async fn cancel_moves(&self, client: &Client) -> Result<(), CommandError> {
-        let mut lines = Vec::new();
-        let mut values = Vec::new();
-        let mut failed = Vec::new();
-        for partition in &self.cancel {
-            let status = match client.cancel_move(partition).await {
-                Ok(()) => {
-                    lines.push(format!("{partition} stays where it was\n"));
-                    "OK".to_owned()
-                }
-                Err(error) => {
-                    let status = error.to_string();
-                    failed.push((partition.to_string(), error));
-                    status
-                }
-            };
-
-            let topic = &partition.topic;
-            let index = partition.partition.0;
-            values.push(json!({"topic": topic, "partition": index, "status": status}));
-        }
+        let moves = self.selection.list_moves(&client).await?;
+        let moves = measure_progress(&client, moves).await?;
 
         if self.common.is_json() {
-            print_json(&json!(values))?
-        } else {
-            print(&lines.concat())?
+            return print_json(&moves.iter().map(MoveProgress::to_json).collect());
         }
-        check_failures(lines.len(), &failed, "cancel the reassignment of")
+        if moves.is_empty() {
+            return print(NO_MOVES);
+        }
+        let rows: Vec<_> = moves.iter().map(MoveProgress::to_row).collect();
+        print(&format_table(
+            &["PARTITION", "TO", "FROM", "REASON", "STATE"],
+            &rows,
+        ))
     }
+}
+
+impl CancelMovesArgs {
+    /// Cancels the selected reassignments, and prints the outcome of each.
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let client = self.common.connect().await?;
+        let mut moves = self.selection.list_moves(&client).await?;
+        if let Some(node) = self.node.map(NodeId) {
+            find_node(&client.health().await?, node)?;
+            moves.retain(|moving| moving.adding.contains(&node) || moving.removing.contains(&node));
+        }
+
+        let partitions: Vec<_> = moves.into_iter().map(|moving| moving.partition).collect();
+        if self.dry || partitions.is_empty() {
+            let mut report = PartitionReport::new(NO_MOVES);
+            for partition in &partitions {
+                let line = format!("Would cancel the move of {partition}");
+                report.add(partition, Ok(line), json!({}));
+            }
+            return report.print(&self.common);
+        }
+
+        if self.selection.is_whole_cluster() && self.node.is_none() && !self.no_confirm {
+            return Err(CommandError::usage(format!(
+                "this would cancel every move in the cluster ({}): name a topic, or add --no-confirm",
+                pluralize(partitions.len(), "partition")
+            )));
+        }
+        cancel_moves(&client, &partitions).await.print(&self.common)
+    }
+}
+
+impl MoveProgress {
+    fn to_json(&self) -> Value {
+        let reassignment = &self.reassignment;
+        json!({
+            "topic": reassignment.partition.topic,
+            "partition": reassignment.partition.partition.0,
+            "to": node_ids_to_json(&reassignment.adding),
+            "from": node_ids_to_json(&reassignment.removing),
+            "reason": reassignment.reason.as_deref().unwrap_or_default(),
+            "bytes_left": self.estimate.map(|estimate| estimate.bytes_left),
+            "bytes_per_second": self.estimate.map_or(0, |estimate| estimate.bytes_per_second),
+            "state": self.state,
+        })
+    }
+
+    fn to_row(&self) -> Vec<String> {
+        let TopicPartition { topic, partition } = &self.reassignment.partition;
+        vec![
+            format!("{topic}:{partition}"),
+            format_node_ids(&self.reassignment.adding),
+            format_node_ids(&self.reassignment.removing),
+            self.reassignment.reason.clone().unwrap_or_default(),
+            self.state.clone(),
+        ]
+    }
+}
+
+/// Fetches all reassignments with their progress, as `--format json` prints them.
+pub(crate) async fn fetch_moves_json(client: &Client) -> Result<Value, CommandError> {
+    let moves = measure_progress(client, client.list_moves().await?).await?;
+    Ok(moves.iter().map(MoveProgress::to_json).collect())
+}
+
+/// Samples the replicas' sizes twice, and returns the progress of each reassignment.
+async fn measure_progress(
+    client: &Client,
+    moves: Vec<PartitionMove>,
+) -> Result<Vec<MoveProgress>, Error> {
+    if moves.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let before = fetch_replica_sizes(client).await?;
+    tokio::time::sleep(RATE_SAMPLE_INTERVAL).await;
+    let after = fetch_replica_sizes(client).await?;
+    let health = client.health().await?;
+
+    let mut progress = Vec::new();
+    for reassignment in moves {
+        let is_measured = after
+            .keys()
+            .any(|(_, partition)| *partition == reassignment.partition);
+        let estimate = if is_measured {
+            Some(MoveEstimate {
+                bytes_left: bytes_remaining(&reassignment, &after),
+                bytes_per_second: bytes_copied(&reassignment, &after)
+                    .saturating_sub(bytes_copied(&reassignment, &before)),
+            })
+        } else {
+            None
+        };
+
+        let state = move_blocker(&reassignment, &health)
+            .or(estimate.map(|estimate| estimate.to_string()))
+            .unwrap_or_else(|| "no node reports its size".to_owned());
+        progress.push(MoveProgress {
+            reassignment,
+            estimate,
+            state,
+        });
+    }
+    Ok(progress)
+}
+
+/// Cancels the reassignment of each partition.
+async fn cancel_moves(client: &Client, partitions: &[TopicPartition]) -> PartitionReport {
+    let mut report = PartitionReport::new(NO_MOVES);
+    for partition in partitions {
+        let outcome = match client.cancel_move(partition).await {
+            Ok(()) => Ok(format!("{partition} stays where it was")),
+            Err(error) => Err(error.into()),
+        };
+        report.add(partition, outcome, json!({}));
+    }
+    report
 }
 
 /// Returns what blocks a reassignment, if that is visible: an unreachable target node, or a missing
@@ -155,16 +233,6 @@ pub(super) fn move_blocker(reassignment: &PartitionMove, health: &ClusterHealth)
             && unhealthy.partition == reassignment.partition.partition.0
     });
     is_leaderless.then(|| "waits for a leader".to_owned())
-}
-
-/// Joins node ids with commas, or returns `-` if there are none.
-fn format_node_ids(nodes: &[NodeId]) -> String {
-    let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    if nodes.is_empty() {
-        "-".to_owned()
-    } else {
-        nodes.join(",")
-    }
 }
 
 /// Fetches the sizes of all replicas. Leaves out brokers that don't respond.

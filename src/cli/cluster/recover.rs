@@ -174,7 +174,7 @@ impl RecoverArgs {
 
 /// Prints how to restore the tiered topics among the recovered partitions. Only the bucket shows
 /// whether their lost replicas had uploaded more. It uses standard error, to keep JSON intact.
-async fn print_restore_advice(client: &Client, recovered: &[&OfflinePartitionReport]) {
+pub(super) async fn print_restore_advice(client: &Client, recovered: &[&OfflinePartitionReport]) {
     let mut topics = BTreeSet::from_iter(
         recovered
             .iter()
@@ -331,7 +331,7 @@ fn recovery_advice(offline: &[OfflinePartitionReport], unreachable: &BTreeSet<i3
 
     lost.extend(unreachable);
     if lost.is_empty() {
-        return "The replica set was changing: 'kafka-leader-election.sh --election-type unclean' lets these partitions continue \
+        return "The replica set was changing: 'corelog cluster partitions elect TOPIC --unclean' lets these partitions continue \
                 with the most complete replica.\n"
             .to_owned();
     }

@@ -13,7 +13,7 @@ use crate::output::print::{print, print_json};
 use crate::output::terminal::format_table;
 
 /// The feature whose level determines which records and messages the nodes of a cluster may use.
-const VERSION_FEATURE: &str = "corelog.version";
+pub(crate) const VERSION_FEATURE: &str = "corelog.version";
 
 /// Show which version of corelog each node runs, and whether the next feature level can be
 /// finalized.

@@ -1,19 +1,23 @@
-//! `corelog group`: dispatches its subcommands, and implements all but `describe`.
+//! `corelog group`: dispatches its subcommands, and implements all but `describe` and `config`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use corelog_base::Offset;
-use corelog_client::{Client, Error, Isolation, ListedGroup, TopicPartition};
+use corelog_client::{
+    Client, DescribedGroup, Error, Isolation, ListedGroup, PartitionOutcomes, TopicPartition,
+};
 use serde_json::json;
 
-use super::details::{DescribeGroupsArgs, display_or_dash, no_such_group};
+use super::config::GroupConfigArgs;
+use super::details::{DescribeGroupsArgs, display_or_dash, fetch_group_offsets, no_such_group};
 use super::lags::fetch_group_lags;
 use crate::connection::flags::CommonArgs;
 use crate::connection::listing::GROUP_LISTING;
 use crate::connection::metadata::fetch_topics;
 use crate::output::error::{CommandError, check_failures, has_error_code};
+use crate::output::failures::{combine_failures, item_failure};
 use crate::output::print::{print, print_json, print_stderr};
 use crate::output::terminal::{escape_line, format_table, pluralize};
 use crate::process::runtime::run;
@@ -21,7 +25,10 @@ use crate::values::names::{parse_list_item, parse_literal_name};
 use crate::values::offsets::{OFFSET_HELP, OffsetArg, ResolvedOffset, parse_offset_arg};
 use crate::values::selection::PartitionFilterArgs;
 
-/// List, describe and delete consumer groups, and reset their offsets.
+/// The type of a share group, whose offsets have their own requests.
+const SHARE_GROUP: &str = "share";
+
+/// List, describe, configure and delete groups, and reset their offsets.
 #[derive(Args)]
 pub(crate) struct GroupArgs {
     #[command(subcommand)]
@@ -40,12 +47,14 @@ enum GroupCommand {
     /// Reset a group's offsets; it must have no members.
     #[command(alias = "reset-offsets")]
     Seek(SeekGroupArgs),
-    /// Delete some of a group's offsets.
+    /// Delete some of a group's offsets. A share group must have no members, and loses its offsets
+    /// in whole topics.
     #[command(alias = "delete-offsets")]
     OffsetDelete(DeleteOffsetsArgs),
     /// Delete groups without members, with all their offsets.
     #[command(visible_alias = "rm")]
     Delete(DeleteGroupsArgs),
+    Config(GroupConfigArgs),
 }
 
 /// The arguments of `corelog group list`.
@@ -129,6 +138,7 @@ impl GroupArgs {
         match self.command {
             GroupCommand::List(list) => run(list.run()),
             GroupCommand::Describe(describe) => run(describe.run()),
+            GroupCommand::Config(config) => run(config.run()),
             GroupCommand::Seek(seek) => run(seek.run()),
             GroupCommand::OffsetDelete(delete) => run(delete.run()),
             GroupCommand::Delete(delete) => run(delete.run()),
@@ -169,17 +179,7 @@ impl ListGroupsArgs {
         lags: &BTreeMap<String, u64>,
     ) -> Result<(), CommandError> {
         if self.common.is_json() {
-            let groups = groups.iter().map(|group| {
-                json!({
-                    "group": group.id,
-                    "type": group.kind,
-                    "protocol_type": group.protocol_type,
-                    "state": group.state,
-                    "coordinator": group.coordinator.0,
-                    "lag": lags.get(&group.id),
-                })
-            });
-            return print_json(&groups.collect());
+            return print_json(&groups_to_json(&groups, lags));
         }
 
         let rows = groups.into_iter().map(|group| {
@@ -199,7 +199,8 @@ impl SeekGroupArgs {
     /// Commits the new offsets, and prints each partition's offset before and after.
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
-        let committed = client.committed_offsets(&self.group).await?;
+        let described = client.describe_group(&self.group).await?;
+        let committed = fetch_group_offsets(&client, &self.group, &described).await?;
 
         let partitions = self.select_partitions(&client, &committed).await?;
         let resolved = self
@@ -211,6 +212,9 @@ impl SeekGroupArgs {
 
         let results = if self.dry {
             targets.iter().map(|(p, _)| (p.clone(), Ok(()))).collect()
+        } else if described.kind == SHARE_GROUP {
+            let request = client.set_share_start_offsets(&self.group, targets.clone());
+            request.await.map_err(|error| self.commit_error(&error))?
         } else {
             let request = client.commit_offsets(&self.group, None, targets.clone());
             request.await.map_err(|error| self.commit_error(&error))?
@@ -287,7 +291,7 @@ impl SeekGroupArgs {
     /// Converts the error of a refused commit, with a hint if the group still has members.
     fn commit_error(&self, error: &Error) -> CommandError {
         let failure = CommandError::from_client_error(error);
-        let has_members = has_error_code(error, &["UNKNOWN_MEMBER_ID"]);
+        let has_members = has_error_code(error, &["UNKNOWN_MEMBER_ID", "NON_EMPTY_GROUP"]);
         CommandError {
             hint: if has_members {
                 Some(format!(
@@ -308,10 +312,23 @@ impl DeleteOffsetsArgs {
         let client = self.common.connect().await?;
         let topics = fetch_topics(&client, &self.topics).await?;
         let partitions = self.partitions.select_in_topics(&topics)?;
-        let committed = client.committed_offsets(&self.group).await?;
+        let described = client.describe_group(&self.group).await?;
+        let committed = fetch_group_offsets(&client, &self.group, &described).await?;
+
+        if described.kind == SHARE_GROUP {
+            let partition_count: usize = topics.values().map(|topic| topic.partitions.len()).sum();
+            if partitions.len() < partition_count {
+                return Err(CommandError::usage(
+                    "a share group's offsets are deleted for a whole topic: leave out --partitions",
+                ));
+            }
+            check_no_members(&self.group, &described, "stop them first")?;
+        }
 
         let results = if self.dry {
             partitions.into_iter().map(|p| (p, Ok(()))).collect()
+        } else if described.kind == SHARE_GROUP {
+            self.delete_share_offsets(&client, &partitions).await
         } else {
             client.delete_offsets(&self.group, partitions).await?
         };
@@ -338,6 +355,26 @@ impl DeleteOffsetsArgs {
         }
         check_failures(succeeded.len(), &failed, "delete the offset of")
     }
+
+    /// Deletes a share group's offsets in the topics of `partitions`, which are sorted by topic.
+    async fn delete_share_offsets(
+        &self,
+        client: &Client,
+        partitions: &[TopicPartition],
+    ) -> PartitionOutcomes {
+        let mut outcomes = Vec::new();
+        for of_topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
+            let outcome = client
+                .delete_share_offsets(&self.group, &of_topic[0].topic)
+                .await;
+            outcomes.extend(
+                of_topic
+                    .iter()
+                    .map(|partition| (partition.clone(), outcome.clone())),
+            );
+        }
+        outcomes
+    }
 }
 
 impl DeleteGroupsArgs {
@@ -349,13 +386,16 @@ impl DeleteGroupsArgs {
         let mut failed = Vec::new();
         for group in &self.groups {
             let result = if self.dry {
-                Ok(check_deletable(&client, group).await?)
+                check_deletable(&client, group).await
             } else {
-                client.delete_group(group).await
+                client
+                    .delete_group(group)
+                    .await
+                    .map_err(|error| item_failure("delete group", group, &error))
             };
             match result {
                 Ok(()) => succeeded.push(group),
-                Err(error) => failed.push((group.clone(), error)),
+                Err(failure) => failed.push(failure),
             }
         }
 
@@ -368,8 +408,26 @@ impl DeleteGroupsArgs {
                 .map(|group| format!("{verb} {}\n", escape_line(group)));
             print(&lines.collect::<String>())?;
         }
-        check_failures(succeeded.len(), &failed, "delete group")
+        combine_failures(succeeded.len(), failed)
     }
+}
+
+/// Converts groups to the JSON of `group list`. `lags` has the known lags by group id.
+pub(crate) fn groups_to_json(
+    groups: &[ListedGroup],
+    lags: &BTreeMap<String, u64>,
+) -> serde_json::Value {
+    let groups = groups.iter().map(|group| {
+        json!({
+            "group": group.id,
+            "type": group.kind,
+            "protocol_type": group.protocol_type,
+            "state": group.state,
+            "coordinator": group.coordinator.0,
+            "lag": lags.get(&group.id),
+        })
+    });
+    groups.collect()
 }
 
 /// Moves an offset outside the log to the nearer end, as Kafka's tool does, and prints a warning.
@@ -385,11 +443,26 @@ fn clamp_to_log(resolved: ResolvedOffset) -> (TopicPartition, Offset) {
 /// deletion.
 async fn check_deletable(client: &Client, group: &str) -> Result<(), CommandError> {
     let described = client.describe_group(group).await?;
+    if described.state == "Dead" {
+        return Err(no_such_group(&[group]));
+    }
+    check_no_members(
+        group,
+        &described,
+        "only a group without members can be deleted",
+    )
+}
+
+/// Fails if the group has members. The message ends with `advice`.
+fn check_no_members(
+    group: &str,
+    described: &DescribedGroup,
+    advice: &str,
+) -> Result<(), CommandError> {
     match described.members.len() {
-        _ if described.state == "Dead" => Err(no_such_group(&[group])),
         0 => Ok(()),
         count => Err(CommandError::refused(format!(
-            "group {} has {}: only a group without members can be deleted",
+            "group {} has {}: {advice}",
             escape_line(group),
             pluralize(count, "member")
         ))),

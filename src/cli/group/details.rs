@@ -141,16 +141,25 @@ async fn fetch_rows(
     Ok(rows)
 }
 
+/// Returns a group's committed offsets, or a share group's start offsets.
+pub(super) async fn fetch_group_offsets(
+    client: &Client,
+    group: &str,
+    described: &DescribedGroup,
+) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+    match described.kind {
+        "share" => client.share_start_offsets(group).await,
+        _ => client.committed_offsets(group).await,
+    }
+}
+
 /// Returns a group's partitions with their committed offsets and members, but no log offsets yet.
 pub(super) async fn fetch_committed_rows(
     client: &Client,
     group: &str,
     described: &DescribedGroup,
 ) -> Result<Vec<GroupPartitionRow>, Error> {
-    let committed = match described.kind {
-        "share" => client.share_start_offsets(group).await?,
-        _ => client.committed_offsets(group).await?,
-    };
+    let committed = fetch_group_offsets(client, group, described).await?;
 
     let mut assignees: BTreeMap<TopicPartition, String> = BTreeMap::new();
     for member in &described.members {

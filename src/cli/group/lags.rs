@@ -17,7 +17,7 @@ const OFFSETS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the total lag by group id. A group is missing if it has no partitions, or if a part of
 /// its lag is unknown.
-pub(super) async fn fetch_group_lags(
+pub(crate) async fn fetch_group_lags(
     client: &Client,
     groups: &[ListedGroup],
 ) -> BTreeMap<String, u64> {

@@ -1,5 +1,6 @@
-//! `corelog group`: shows groups with their lag, and changes their offsets.
+//! `corelog group`: shows groups with their lag, and changes their offsets and settings.
 
 pub(crate) mod command;
+mod config;
 mod details;
-mod lags;
+pub(crate) mod lags;

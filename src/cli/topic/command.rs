@@ -370,7 +370,7 @@ async fn warn_of_two_replicas(client: &Client, topic: &str) {
 }
 
 /// Returns whether the cluster reports the feature `corelog.version`. False after any error.
-async fn is_corelog(client: &Client) -> bool {
+pub(crate) async fn is_corelog(client: &Client) -> bool {
     let metadata = client.metadata(TopicFilter::None).await;
     let Some(node) = metadata.ok().and_then(|metadata| metadata.controller) else {
         return false;

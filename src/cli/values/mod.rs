@@ -4,6 +4,7 @@
 pub(crate) mod address;
 pub(crate) mod datetime;
 pub(crate) mod names;
+pub(crate) mod nodes;
 pub(crate) mod offsets;
 pub(crate) mod quantity;
 pub(crate) mod selection;

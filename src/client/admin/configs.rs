@@ -45,17 +45,34 @@ pub enum ConfigResource {
     Topic(String),
     Group(String),
     Broker(NodeId),
+    /// A broker that can't be reached. Another broker responds for it, without the values of its
+    /// configuration file. Apache Kafka refuses this.
+    OfflineBroker(NodeId),
+    /// The values that are set at run time for all brokers.
+    AllBrokers,
     /// The log levels of a running broker.
     BrokerLogger(NodeId),
 }
 
 impl ConfigResource {
+    /// Returns the words for this resource in an error message.
+    fn label(&self) -> String {
+        match self {
+            Self::AllBrokers => "all brokers".to_owned(),
+            Self::Broker(node) | Self::OfflineBroker(node) => format!("broker {node}"),
+            _ => format!("'{}'", self.type_and_name().1),
+        }
+    }
+
     /// Returns the resource type and resource name that Kafka's requests use.
     fn type_and_name(&self) -> (i8, String) {
         match self {
             Self::Topic(name) => (RESOURCE_TYPE_TOPIC, name.clone()),
             Self::Group(name) => (RESOURCE_TYPE_GROUP, name.clone()),
-            Self::Broker(node) => (RESOURCE_TYPE_BROKER, node.to_string()),
+            Self::Broker(node) | Self::OfflineBroker(node) => {
+                (RESOURCE_TYPE_BROKER, node.to_string())
+            }
+            Self::AllBrokers => (RESOURCE_TYPE_BROKER, String::new()),
             Self::BrokerLogger(node) => (RESOURCE_TYPE_BROKER_LOGGER, node.to_string()),
         }
     }
@@ -134,7 +151,7 @@ impl Client {
         };
 
         let reply = self.with_retries(|| self.send_describe_configs(resource, &request));
-        decode_config_entries(&reply.await?, &name)
+        decode_config_entries(&reply.await?, &resource.label())
     }
 
     /// Returns the effective value of `key` for each topic. Omits a topic that has no such value or
@@ -172,6 +189,30 @@ impl Client {
                 .iter()
                 .filter_map(|config| Some((config.name.to_owned(), config.value?.to_owned())));
             Ok(values.collect())
+        })
+        .await
+    }
+
+    /// Returns the settings that these topics don't inherit. Each topic has its own outcome.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached.
+    pub async fn topics_overrides(
+        &self,
+        topics: &[&str],
+    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, Error>>, Error> {
+        let chunks = topics.chunks(DESCRIBE_TOPICS_MAX);
+        self.describe_configs_in_chunks(RESOURCE_TYPE_TOPIC, chunks, None, |result| {
+            check_code(result.error_code, result.error_message, || {
+                format!("read the configuration of '{}'", result.resource_name)
+            })?;
+            let entries = result
+                .configs
+                .iter()
+                .map(|config| ConfigEntry::from_wire(&config));
+            Ok(entries
+                .filter(|entry| entry.source == ConfigSource::Topic)
+                .collect())
         })
         .await
     }
@@ -289,9 +330,10 @@ impl Client {
         request: &DescribeConfigsRequest<'_>,
     ) -> Result<Reply, Error> {
         match resource {
-            ConfigResource::Topic(_) | ConfigResource::Group(_) => {
-                self.call_any_broker(request).await
-            }
+            ConfigResource::Topic(_)
+            | ConfigResource::Group(_)
+            | ConfigResource::OfflineBroker(_)
+            | ConfigResource::AllBrokers => self.call_any_broker(request).await,
             ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
                 self.call_node(*node, ANY_VERSION, request, Duration::ZERO)
                     .await
@@ -323,7 +365,10 @@ impl Client {
         let mut backoff = Backoff::new(self);
         loop {
             let result = match resource {
-                ConfigResource::Topic(_) | ConfigResource::Group(_) => {
+                ConfigResource::Topic(_)
+                | ConfigResource::Group(_)
+                | ConfigResource::OfflineBroker(_)
+                | ConfigResource::AllBrokers => {
                     self.call_controller(&request, Duration::ZERO).await
                 }
                 ConfigResource::Broker(node) | ConfigResource::BrokerLogger(node) => {
@@ -331,7 +376,7 @@ impl Client {
                         .await
                 }
             };
-            match result.and_then(|reply| check_alter_response(&reply, &name)) {
+            match result.and_then(|reply| check_alter_response(&reply, &resource.label())) {
                 Ok(()) => return Ok(()),
                 // Kafka counts this code as retriable, and other calls wait for the topic to
                 // appear. A change is meant for a topic that exists, so it fails at once.
@@ -344,27 +389,27 @@ impl Client {
     }
 }
 
-/// Returns the first error in an IncrementalAlterConfigs response for the resource `name`.
-fn check_alter_response(reply: &Reply, name: &str) -> Result<(), Error> {
+/// Returns the first error in an IncrementalAlterConfigs response for the resource `label`.
+fn check_alter_response(reply: &Reply, label: &str) -> Result<(), Error> {
     let response: IncrementalAlterConfigsResponse<'_> = reply.decode()?;
     for result in response.responses.iter() {
         check_code(result.error_code, result.error_message, || {
-            format!("change the configuration of '{name}'")
+            format!("change the configuration of {label}")
         })?;
     }
     Ok(())
 }
 
-/// Returns the settings in a DescribeConfigs response for the single resource `name`.
-fn decode_config_entries(reply: &Reply, name: &str) -> Result<Vec<ConfigEntry>, Error> {
+/// Returns the settings in a DescribeConfigs response for the single resource `label`.
+fn decode_config_entries(reply: &Reply, label: &str) -> Result<Vec<ConfigEntry>, Error> {
     let response: DescribeConfigsResponse<'_> = reply.decode()?;
     let Some(result) = response.results.first() else {
-        let context = format!("the broker's response omits the configuration of '{name}'");
+        let context = format!("the broker's response omits the configuration of {label}");
         return Err(Error::new(ErrorKind::Protocol, context));
     };
 
     check_code(result.error_code, result.error_message, || {
-        format!("read the configuration of '{name}'")
+        format!("read the configuration of {label}")
     })?;
     let configs = result.configs.iter();
     Ok(configs

@@ -1,4 +1,4 @@
-//! Partitions that have lost the quorum of their replicas, and unclean elections.
+//! Preferred and unclean leader elections, and partitions that have lost their quorum.
 
 use corelog_base::{Offset, OffsetNumbering, PartitionIndex};
 use corelog_wire::kafka::{
@@ -6,10 +6,16 @@ use corelog_wire::kafka::{
     ElectLeadersTopicPartitions, ErrorCode, RecoveryProspect,
 };
 
+use super::group_offsets::indexes_by_topic;
 use crate::error::check_code;
 use crate::protocol::to_wire_ms;
-use crate::{Client, Error, TopicPartition};
+use crate::{Client, Error, PartitionOutcomes, TopicPartition};
 
+/// The most partitions in one ElectLeaders request. Each costs Kafka's controller a record.
+const ELECTIONS_PER_REQUEST_MAX: usize = 1_000;
+
+/// Kafka's election type that moves the leadership to the first replica.
+const ELECTION_TYPE_PREFERRED: i8 = 0;
 /// Kafka's election type for an unclean leader election.
 const ELECTION_TYPE_UNCLEAN: i8 = 1;
 /// corelog's election type that only describes offline partitions. Other brokers refuse it.
@@ -67,6 +73,63 @@ impl OfflinePartitionReport {
 }
 
 impl Client {
+    /// Makes the first replica of each partition its leader. A partition that has this leader
+    /// already counts as a success.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, or refuses a whole request.
+    pub async fn elect_preferred(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<PartitionOutcomes, Error> {
+        let mut outcomes = Vec::new();
+        for chunk in partitions.chunks(ELECTIONS_PER_REQUEST_MAX) {
+            outcomes.extend(
+                self.with_retries(|| self.elect_preferred_once(chunk))
+                    .await?,
+            );
+        }
+        Ok(outcomes)
+    }
+
+    /// Sends one request of [`Client::elect_preferred`].
+    async fn elect_preferred_once(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<PartitionOutcomes, Error> {
+        let wait = self.options().request_timeout;
+        let topics =
+            indexes_by_topic(partitions).map(|(topic, indexes)| ElectLeadersTopicPartitions {
+                topic,
+                partitions: indexes.into(),
+            });
+        let request = ElectLeadersRequest {
+            election_type: ELECTION_TYPE_PREFERRED,
+            topic_partitions: Some(topics.collect()),
+            timeout_ms: to_wire_ms(wait),
+            ..Default::default()
+        };
+        let reply = self.call_controller(&request, wait).await?;
+
+        let response: ElectLeadersResponse<'_> = reply.decode()?;
+        check_code(response.error_code, None, || "elect leaders".to_owned())?;
+
+        let mut outcomes = Vec::new();
+        for topic in response.replica_election_results.iter() {
+            for result in topic.partition_result.iter() {
+                let partition = TopicPartition::from_wire(topic.topic, result.partition_id);
+                let outcome = match result.error_code {
+                    ErrorCode::ELECTION_NOT_NEEDED => Ok(()),
+                    code => check_code(code, result.error_message, || {
+                        format!("elect the preferred leader of {partition}")
+                    }),
+                };
+                outcomes.push((partition, outcome));
+            }
+        }
+        Ok(outcomes)
+    }
+
     /// Lists the offline partitions, with the remaining replicas of each.
     ///
     /// # Errors

@@ -47,7 +47,9 @@ pub struct GroupOffsets {
 }
 
 /// Groups partition indexes by topic, sorted by topic name.
-fn indexes_by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (&str, Vec<i32>)> {
+pub(super) fn indexes_by_topic(
+    partitions: &[TopicPartition],
+) -> impl Iterator<Item = (&str, Vec<i32>)> {
     let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
         topics

@@ -85,13 +85,35 @@ impl Client {
     /// # Errors
     /// If the cluster cannot be reached, or the partition is not being reassigned.
     pub async fn cancel_move(&self, partition: &TopicPartition) -> Result<(), Error> {
-        let cancellation = ReassignablePartition {
+        self.reassign_partition(partition, None).await
+    }
+
+    /// Starts to move a partition to `replicas`, of which the first is the preferred leader.
+    /// Returns before the new replicas have caught up.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, or refuses these replicas.
+    pub async fn move_partition(
+        &self,
+        partition: &TopicPartition,
+        replicas: &[NodeId],
+    ) -> Result<(), Error> {
+        self.reassign_partition(partition, Some(replicas)).await
+    }
+
+    /// Requests the reassignment of one partition, or without `replicas` its cancellation.
+    async fn reassign_partition(
+        &self,
+        partition: &TopicPartition,
+        replicas: Option<&[NodeId]>,
+    ) -> Result<(), Error> {
+        let reassignment = ReassignablePartition {
             partition_index: partition.partition.0,
-            replicas: None,
+            replicas: replicas.map(|nodes| nodes.iter().map(|node| node.0).collect()),
         };
         let topic = ReassignableTopic {
             name: &partition.topic,
-            partitions: vec![cancellation].into(),
+            partitions: vec![reassignment].into(),
             ..Default::default()
         };
         self.reassign_topic(topic).await

@@ -153,9 +153,9 @@ async fn resolve_mismatches(
             Severity::Blocking
         };
         let remedy = if is_in_use {
-            "The group is in use there, so make its settings equal with kafka-configs.sh."
+            "The group is in use there, so make its settings equal with 'corelog group config set GROUP KEY=VALUE'."
         } else {
-            "Set it there with kafka-configs.sh: --new-offsets carries no settings of groups."
+            "Set it there with 'corelog group config set GROUP KEY=VALUE': --new-offsets carries no settings of groups."
         };
 
         return mismatches

@@ -1,0 +1,230 @@
+//! `corelog cluster partitions move`: assigns partitions to the nodes that the user names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use corelog_base::{NodeId, PartitionIndex};
+use corelog_client::{Client, ClusterHealth, TopicPartition};
+use serde_json::json;
+
+use super::cordon::fetch_cordoned_nodes;
+use super::partition_report::PartitionReport;
+use crate::connection::flags::CommonArgs;
+use crate::connection::metadata::fetch_topics;
+use crate::output::error::CommandError;
+use crate::output::terminal::{escape_line, pluralize};
+use crate::values::names::parse_list_item;
+use crate::values::nodes::{find_node, format_node_ids, node_ids_to_json};
+use crate::values::selection::parse_partition_index;
+
+/// Move the replicas of partitions to other nodes, while clients continue.
+///
+/// The moves run in the background: 'corelog cluster partitions move-status' shows them. corelog
+/// then leaves the topic out of automatic balancing, so that its partitions stay on these nodes.
+#[derive(Args)]
+pub(super) struct MovePartitionsArgs {
+    /// The topics, unless each --partition names its own.
+    #[arg(value_name = "TOPIC", value_delimiter = ',', value_parser = parse_list_item)]
+    topics: Vec<String>,
+    /// A partition and all of its new nodes, such as 0:1,2,3 or orders/0:1,2,3. The first node is
+    /// the preferred leader. May be repeated.
+    #[arg(short, long = "partition", alias = "partitions", required = true, value_name = "N:NODES", value_parser = parse_assignment)]
+    partitions: Vec<AssignmentArg>,
+    /// Allow more or fewer replicas than a partition has now.
+    #[arg(long)]
+    force: bool,
+    /// Only check the partitions and nodes, and show the moves.
+    #[arg(long, alias = "dry-run")]
+    dry: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// The value of one `--partition`.
+#[derive(Clone)]
+struct AssignmentArg {
+    topic: Option<String>,
+    partition: PartitionIndex,
+    nodes: Vec<NodeId>,
+}
+
+/// A partition with its replicas before and after a move.
+struct PlannedMove {
+    partition: TopicPartition,
+    before: Vec<NodeId>,
+    after: Vec<NodeId>,
+}
+
+impl MovePartitionsArgs {
+    /// Starts each move, or with `--dry` checks it. Invalid arguments start no move at all.
+    pub(super) async fn run(self) -> Result<(), CommandError> {
+        let targets = self.targets()?;
+        let client = self.common.connect().await?;
+        let health = client.health().await?;
+        for node in targets.values().flatten() {
+            find_node(&health, *node)?;
+        }
+
+        let moves = self.plan(&client, targets).await?;
+        let cordoned = if self.dry {
+            fetch_cordoned_nodes(&client).await?
+        } else {
+            Vec::new()
+        };
+
+        let verb = if self.dry { "Would move" } else { "Moving" };
+        let mut report = PartitionReport::new("");
+        for planned in moves {
+            let outcome = if self.dry {
+                planned.check_new_nodes(&health, &cordoned)
+            } else {
+                client
+                    .move_partition(&planned.partition, &planned.after)
+                    .await
+                    .map_err(CommandError::from)
+            };
+
+            let details = json!({
+                "before": node_ids_to_json(&planned.before),
+                "after": node_ids_to_json(&planned.after),
+            });
+            report.add(
+                &planned.partition,
+                outcome.map(|()| planned.describe(verb)),
+                details,
+            );
+        }
+        report.print(&self.common)
+    }
+
+    /// Returns the new nodes of each partition that the arguments name.
+    fn targets(&self) -> Result<BTreeMap<TopicPartition, Vec<NodeId>>, CommandError> {
+        let mut targets = BTreeMap::new();
+        for assignment in &self.partitions {
+            if assignment.topic.is_none() == self.topics.is_empty() {
+                return Err(CommandError::usage(
+                    "name the topic in one place: either 'orders -p 0:1,2,3' or '-p orders/0:1,2,3'",
+                ));
+            }
+
+            for topic in self.topics.iter().chain(&assignment.topic) {
+                let partition = TopicPartition::new(topic, assignment.partition);
+                if targets.contains_key(&partition) {
+                    let message =
+                        format!("{partition} is named twice: give all its nodes in one -p");
+                    return Err(CommandError::usage(escape_line(&message)));
+                }
+                targets.insert(partition, assignment.nodes.clone());
+            }
+        }
+        Ok(targets)
+    }
+
+    /// Looks up the present replicas. Fails if a partition doesn't exist, or if its replication
+    /// factor would change without `--force`.
+    async fn plan(
+        &self,
+        client: &Client,
+        targets: BTreeMap<TopicPartition, Vec<NodeId>>,
+    ) -> Result<Vec<PlannedMove>, CommandError> {
+        let names = BTreeSet::from_iter(targets.keys().map(|partition| partition.topic.clone()));
+        let topics = fetch_topics(client, &Vec::from_iter(names)).await?;
+        let running = client.list_moves().await?;
+
+        let mut moves = Vec::new();
+        for (partition, after) in targets {
+            let topic = topics.get(&partition.topic);
+            let Some(metadata) = topic.and_then(|topic| topic.partitions.get(&partition.partition))
+            else {
+                return Err(CommandError::usage(format!(
+                    "there is no {partition}: 'corelog topic describe TOPIC' lists the partitions"
+                )));
+            };
+
+            // Apache Kafka also lists the replicas that an earlier move is still adding.
+            let mut before = metadata.replicas.clone();
+            if let Some(moving) = running.iter().find(|moving| moving.partition == partition) {
+                before.retain(|node| !moving.adding.contains(node));
+            }
+
+            if before.len() != after.len() && !self.force {
+                return Err(CommandError::usage(format!(
+                    "{partition} has {} (on {}), and would have {}: name as many nodes, or add --force",
+                    pluralize(before.len(), "replica"),
+                    format_node_ids(&before),
+                    after.len()
+                )));
+            }
+            moves.push(PlannedMove {
+                partition,
+                before,
+                after,
+            });
+        }
+        Ok(moves)
+    }
+}
+
+impl PlannedMove {
+    /// Fails if a node that would get a replica takes none. The protocol has no request that only
+    /// checks a reassignment.
+    fn check_new_nodes(
+        &self,
+        health: &ClusterHealth,
+        cordoned: &[NodeId],
+    ) -> Result<(), CommandError> {
+        for node in self.after.iter().filter(|node| !self.before.contains(node)) {
+            if cordoned.contains(node) {
+                return Err(CommandError::refused(format!(
+                    "node {node} is cordoned: 'corelog cluster uncordon {node}' lets it take replicas"
+                )));
+            }
+            if !health.active_nodes.is_empty() && !health.active_nodes.contains(node) {
+                return Err(CommandError::refused(format!(
+                    "node {node} is drained: 'corelog cluster undrain {node}' lets it take replicas"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the line of text for this move, which begins with `verb` if anything changes.
+    fn describe(&self, verb: &str) -> String {
+        let before = format_node_ids(&self.before);
+        let after = format_node_ids(&self.after);
+        if before == after {
+            return format!("{} stays on {after}", self.partition);
+        }
+        format!("{verb} {} from {before} to {after}", self.partition)
+    }
+}
+
+/// Parses `[TOPIC/]PARTITION:NODE,…`, as rpk writes it.
+fn parse_assignment(text: &str) -> Result<AssignmentArg, String> {
+    let (partition, ids) = text
+        .split_once(':')
+        .ok_or("give a partition and its nodes, such as 0:1,2,3")?;
+    let (topic, index) = match partition.rsplit_once('/') {
+        Some((topic, index)) => (Some(topic.trim().to_owned()), index),
+        None => (None, partition),
+    };
+    let partition = parse_partition_index(index)?;
+
+    let mut nodes = Vec::new();
+    for id in ids.split(',') {
+        let Ok(node) = id.trim().parse().map(NodeId) else {
+            return Err("give only ids of nodes after the colon, such as 0:1,2,3".to_owned());
+        };
+        if nodes.contains(&node) {
+            return Err(format!(
+                "node {node} is named twice: each replica needs its own node"
+            ));
+        }
+        nodes.push(node);
+    }
+    Ok(AssignmentArg {
+        topic,
+        partition,
+        nodes,
+    })
+}

@@ -1,0 +1,124 @@
+//! Reads programs, files and HTTP endpoints, each with a bound on the size.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+
+use super::bundle::within;
+use crate::output::error::CommandError;
+
+/// The most bytes of a node's metrics that are read.
+const METRICS_BYTES_MAX: u64 = 64 << 20;
+
+/// Runs a program for at most `limit`, and returns the last lines of its standard output. The exit
+/// code is ignored, because a check fails when it has something to report.
+pub(super) async fn read_program(
+    mut command: Command,
+    bytes_max: usize,
+    limit: Duration,
+) -> Result<String, CommandError> {
+    let spawned = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn();
+    let mut child = spawned.map_err(|error| {
+        CommandError::refused(format!(
+            "cannot run {}: {error}",
+            command.get_program().display()
+        ))
+    })?;
+
+    let stdout = child.stdout.take().expect("the output is piped");
+    let output = within(limit, read_on_thread(move || read_tail(stdout, bytes_max))).await;
+
+    // Both calls fail only if the program has ended. One that waits for a failed disk may not end
+    // at all, so don't wait for it.
+    let _ = child.kill();
+    let _ = child.try_wait();
+    output
+}
+
+/// Returns the last lines of a file or a pipe.
+pub(super) async fn read_file_tail(path: &Path, bytes_max: usize) -> Result<String, CommandError> {
+    let path = path.to_owned();
+    read_on_thread(move || {
+        let mut file = File::open(path)?;
+        // With one byte more than the limit, `read_tail` notices that the first line is cut.
+        let start = file
+            .metadata()?
+            .len()
+            .saturating_sub(bytes_max as u64)
+            .saturating_sub(1);
+        if start > 0 {
+            file.seek(SeekFrom::Start(start))?;
+        }
+        read_tail(file, bytes_max)
+    })
+    .await
+}
+
+/// Fetches `/metrics` from `address`, without TLS or a login.
+pub(super) async fn fetch_metrics(address: &str) -> Result<String, CommandError> {
+    let mut response = String::new();
+    let exchange = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream
+            .write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")
+            .await?;
+        stream
+            .take(METRICS_BYTES_MAX)
+            .read_to_string(&mut response)
+            .await
+    };
+    let outcome = exchange.await;
+
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    let reason = match (outcome, head.split(' ').nth(1)) {
+        (Ok(_), Some("200")) => return Ok(body.to_owned()),
+        (Ok(_), Some(status)) => format!("HTTP status {status}"),
+        (Ok(_), None) => "no HTTP response".to_owned(),
+        (Err(error), _) => error.to_string(),
+    };
+    Err(CommandError::refused(format!(
+        "{reason}: give --http an address that needs no login, such as a node's metrics.listen"
+    )))
+}
+
+/// Runs a read that may block for ever. The process can exit without it, which is not so with
+/// tokio's blocking threads.
+async fn read_on_thread(
+    read: impl FnOnce() -> io::Result<String> + Send + 'static,
+) -> Result<String, CommandError> {
+    let (sender, receiver) = oneshot::channel();
+    std::thread::spawn(move || sender.send(read()));
+    receiver
+        .await
+        .map_err(CommandError::refused)?
+        .map_err(CommandError::refused)
+}
+
+/// Reads to the end, and returns the whole lines among the last `bytes_max` bytes. A cut line is
+/// dropped, because it may have a secret without the key that marks it.
+fn read_tail(mut reader: impl Read, bytes_max: usize) -> io::Result<String> {
+    const CHUNK_BYTES: u64 = 64 << 10;
+
+    let mut tail = VecDeque::new();
+    let mut last_dropped = b'\n';
+    while io::copy(&mut reader.by_ref().take(CHUNK_BYTES), &mut tail)? > 0 {
+        let excess = tail.len().saturating_sub(bytes_max);
+        last_dropped = tail.drain(..excess).next_back().unwrap_or(last_dropped);
+    }
+
+    while last_dropped != b'\n' {
+        last_dropped = tail.pop_front().unwrap_or(b'\n');
+    }
+    Ok(String::from_utf8_lossy(tail.make_contiguous()).into_owned())
+}
