@@ -15,6 +15,11 @@ pub(crate) fn now() -> Monotonic {
     from_timespec(clock_gettime(ClockId::Monotonic))
 }
 
+/// Returns the wall clock's time, in milliseconds since the Unix epoch.
+pub(crate) fn unix_ms() -> u64 {
+    from_timespec(clock_gettime(ClockId::Realtime)).0 / 1_000_000
+}
+
 /// Returns the CPU time that all threads of this process have used since it started.
 pub(crate) fn cpu_time() -> Duration {
     Duration::from_nanos(from_timespec(clock_gettime(ClockId::ProcessCPUTime)).0)

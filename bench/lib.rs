@@ -6,13 +6,14 @@
 //!
 //! The benchmark has its own threads: workers that each drive some connections through epoll, and
 //! one blocking thread per consumer. The caller's thread collects their statistics. The benchmark
-//! uses only sockets and files, and never looks into a broker.
+//! uses only sockets and files, and knows of a broker only what the broker reports.
 //!
 //! Start reading at `run/single.rs`. Each folder uses only those below it, and the files beside
 //! this one, such as the settings, the clock and the payload.
 //!
 //! | folder | job |
 //! |---|---|
+//! | `suite` | the standard loads, their report, and the comparison of two suites |
 //! | `run` | one run, a sweep over rates, or runs on two clusters alternately |
 //! | `compare` | compares stored runs, with confidence intervals |
 //! | `output` | a run's result, report and progress line |
@@ -26,6 +27,7 @@
 //! `peers` is no part of the crate. Its scripts run the benchmark beside other brokers.
 
 mod clock;
+mod cluster;
 mod compare;
 mod connection;
 mod driver;
@@ -40,7 +42,9 @@ mod run;
 mod settings;
 mod sink;
 mod stop;
+mod suite;
 
+pub use cluster::{BrokerPhases, ClusterDescription};
 pub use compare::comparison::{Comparison, MetricComparison, compare};
 pub use compare::resampling::Estimate;
 pub use error::{Error, ErrorKind};
@@ -51,6 +55,7 @@ pub use load::during::{CommandEvent, PauseSummary};
 pub use load::overhead::GeneratorOverhead;
 pub use measure::summary::LatencySummary;
 pub use output::outcome::{GeneratorSummary, RunCounts, RunOutcome, StallSummary};
+pub use output::table::TextTable;
 pub use protocol::Driver;
 pub use run::interleaved::run_against;
 pub use run::single::run;
@@ -60,3 +65,8 @@ pub use settings::{
     parse_cpus,
 };
 pub use stop::StopSignal;
+pub use suite::comparison::{SuiteComparison, compare_suites};
+pub use suite::plan::SuitePlan;
+pub use suite::result::{CatchUpResult, SuiteResult, SuiteRun};
+pub use suite::runner::run_suite;
+pub use suite::steps::{SuiteLoad, SuiteSettings};

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use corelog_base::{Monotonic, Random, TimestampMs, crc32c};
-use corelog_record::{BatchBuilder, BatchHeader, Codec, compress, read_records};
+use corelog_record::{BatchBuilder, BatchHeader, Codec, compress, iter_batches, read_records};
 
 use crate::settings::VALUE_BYTES_MIN;
 use crate::{Error, LoadSettings};
@@ -27,6 +27,8 @@ const TIME_BYTES: usize = size_of::<u64>();
 const STAMP_BYTES: usize = VALUE_BYTES_MIN;
 /// The alphabet of generated keys and values.
 const LETTERS: &[u8; 16] = b"etaoinshrdlucmfw";
+/// The highest plausible send time: 18 years after the host's boot. Text reads as a later time.
+const SEND_TIME_MAX: Monotonic = Monotonic(1 << 59);
 /// The largest batch that a consumer decompresses. It exceeds any batch that a run may write.
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
@@ -230,6 +232,33 @@ pub(crate) fn read_stamp(batch: &[u8]) -> Result<Option<SendStamp>, Error> {
     Ok(first.value.and_then(SendStamp::from_value))
 }
 
+/// Returns whether a record has the form that every version of the benchmark has written: letters
+/// of its alphabet, after an optional stamp in the value.
+pub(crate) fn is_generated(key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
+    let are_letters = |bytes: &[u8]| bytes.iter().all(|byte| LETTERS.contains(byte));
+    let Some((head, rest)) = value.and_then(|value| value.split_at_checked(STAMP_BYTES)) else {
+        return false;
+    };
+
+    let is_stamp = SendStamp::from_value(head).is_some_and(|stamp| stamp.intended < SEND_TIME_MAX);
+    (is_stamp || are_letters(head)) && are_letters(rest) && key.is_none_or(are_letters)
+}
+
+/// Returns whether another program has written any record in `batches`. A transaction's marker
+/// counts too, because the benchmark uses no transactions.
+pub(crate) fn has_foreign_record(batches: &[u8]) -> Result<bool, Error> {
+    for batch in iter_batches(batches) {
+        let (_, batch) = batch?;
+        for record in &read_records(batch, DECOMPRESSED_BYTES_MAX)? {
+            let record = record?;
+            if record.headers().next().is_some() || !is_generated(record.key, record.value) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -256,6 +285,7 @@ mod tests {
             let bytes = template.stamp(Monotonic(time)).to_vec();
             let header = BatchHeader::parse(&bytes).unwrap();
             verify_batch(&bytes).unwrap();
+            assert_eq!(has_foreign_record(&bytes).unwrap(), time == u64::MAX);
             assert_eq!(header.batch_bytes as usize, bytes.len());
             assert_eq!(header.record_count as usize, batch);
             assert_eq!(header.attributes.codec(), Ok(compression));
@@ -282,6 +312,24 @@ mod tests {
                 assert_eq!(record.value.unwrap().len(), size);
                 assert_eq!(record.key.map_or(0, <[u8]>::len), key_bytes);
             }
+        }
+    }
+
+    #[test]
+    fn only_the_released_form_of_records_counts_as_generated() {
+        let stamped = b"\xff\x01run id\0\0\x12\x34\x56\x78\x9a\xbcetaoinshrdlucmfw";
+        assert!(is_generated(None, Some(stamped)));
+        assert!(is_generated(Some(b"eta"), Some(b"etaoinshrdlucmfw")));
+
+        assert!(!is_generated(Some(b"user-1"), Some(stamped)));
+        assert!(!is_generated(None, None));
+        for value in [
+            "",
+            "hello",
+            r#"{"order":123456}"#,
+            "etaoinshrdlucmfw and more",
+        ] {
+            assert!(!is_generated(None, Some(value.as_bytes())), "{value}");
         }
     }
 

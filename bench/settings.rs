@@ -18,7 +18,7 @@ const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 /// The highest rate that may be requested, in records per second.
 const RATE_MAX: f64 = 1e9;
 /// The limit on a run's length, including its warm-up.
-const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The configuration of one benchmark run.
 #[derive(Clone, Debug, Serialize)]
@@ -64,6 +64,14 @@ pub struct BenchTarget {
 }
 
 impl BenchTarget {
+    /// Returns the same target with `count` partitions in use.
+    pub(crate) fn with_partitions(&self, count: usize) -> Self {
+        Self {
+            partitions: i32::try_from(count).unwrap_or(i32::MAX),
+            ..self.clone()
+        }
+    }
+
     /// Refuses a topic that has too few partitions or a different replication factor than
     /// requested. `replicas` is `None` if the cluster doesn't report it.
     pub(crate) fn check_topic(

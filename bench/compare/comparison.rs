@@ -11,9 +11,11 @@ use super::stored_run::StoredRun;
 use crate::Error;
 use crate::measure::histogram::{LatencyHistogram, SparseHistogram, add, new_histogram};
 use crate::measure::summary::{PERCENTILES, has_enough_samples};
+use crate::output::earlier;
 use crate::output::files;
 use crate::output::report;
 use crate::output::svg::escape_html;
+use crate::output::table::format_ms;
 
 /// The runs that each side needs for resampling by run. With fewer, their seconds are resampled.
 const RUNS_MIN: usize = 5;
@@ -37,6 +39,9 @@ pub struct Comparison {
     pub warnings: Vec<String>,
     /// One entry per compared metric.
     pub lines: Vec<MetricComparison>,
+    /// The message for the user if an earlier result was moved aside.
+    #[serde(skip)]
+    pub moved_aside: Option<String>,
 }
 
 /// One metric, compared between A and B.
@@ -89,7 +94,7 @@ pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Err
         ));
     }
 
-    let comparison = Comparison {
+    let mut comparison = Comparison {
         verdict: overall_verdict(&lines, problems.first()),
         valid: problems.is_empty(),
         runs_a: runs_a.len(),
@@ -101,10 +106,12 @@ pub fn compare(a: &Path, b: &Path, out: Option<&Path>) -> Result<Comparison, Err
         },
         warnings,
         lines,
+        moved_aside: None,
     };
 
     if let Some(out) = out {
         files::create_dir(out)?;
+        comparison.moved_aside = earlier::move_aside(out, &["compare.json", "report.html"])?;
         files::write_text(out, "compare.json", &files::to_json(&comparison)?)?;
         let page = render_comparison(&comparison, &runs_a, &runs_b);
         files::write_text(out, "report.html", &page)?;
@@ -338,15 +345,21 @@ fn render_comparison(comparison: &Comparison, a: &[StoredRun], b: &[StoredRun]) 
          <th>verdict</th></tr>\n",
         comparison.method, comparison.runs_a, comparison.runs_b
     );
-    let cell = |estimate: &Estimate| {
-        let Estimate { value, low, high } = estimate;
-        format!("<td>{value:.1} [{low:.1}, {high:.1}]</td>")
-    };
     for line in &comparison.lines {
+        // The chart has milliseconds, so the table has them too.
+        let (unit, format): (&str, fn(f64) -> String) = match line.unit {
+            "us" => ("ms", format_ms),
+            unit => (unit, |value| format!("{value:.1}")),
+        };
+        let cell = |estimate: &Estimate| {
+            let [value, low, high] = [estimate.value, estimate.low, estimate.high].map(format);
+            format!("<td>{value} [{low}, {high}]</td>")
+        };
+
         body += &format!(
             "<tr><td>{} ({})</td>{}{}<td>{}</td></tr>\n",
             escape_html(&line.name),
-            line.unit,
+            unit,
             cell(&line.a),
             cell(&line.b),
             escape_html(&line.verdict)
@@ -366,6 +379,15 @@ fn render_comparison(comparison: &Comparison, a: &[StoredRun], b: &[StoredRun]) 
         ("end to end B", &merged(b, end_to_end)),
     ]);
     body += &curves.to_svg();
+    body += report::LATENCY_TERMS;
+
+    for (title, runs) in [("Cluster A", a), ("Cluster B", b)] {
+        if let Some(run) = runs.first() {
+            // A result from before 0.5.0 does not describe its cluster.
+            let cluster = serde_json::from_value(run.result["cluster"].clone()).unwrap_or_default();
+            body += &report::render_cluster(title, &cluster, run.started_ms());
+        }
+    }
 
     report::render_page("A against B", &body)
 }

@@ -12,6 +12,16 @@ pub(crate) struct PartitionSpan {
     pub end: Offset,
 }
 
+impl PartitionSpan {
+    /// Returns the offsets of the first and the last record, or none if the partition is empty.
+    pub(crate) fn outer_offsets(self) -> Vec<Offset> {
+        if self.first >= self.end {
+            return Vec::new();
+        }
+        vec![self.first, Offset(self.end.0 - 1)]
+    }
+}
+
 /// The partitions that one connection uses, and their leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ConnectionAssignment {

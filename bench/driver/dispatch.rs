@@ -13,7 +13,7 @@ use crate::connection::socket::{FramedSocket, Framing};
 use crate::measure::stats::ConsumerStats;
 use crate::payload::RequestRecords;
 use crate::protocol::{Driver, ProduceOutcome};
-use crate::{Error, RunSettings};
+use crate::{BenchTarget, BrokerPhases, ClusterDescription, Error, RunSettings};
 
 /// The partitions and leaders of the benchmark's topic, from which producers and readers are built.
 #[derive(Debug)]
@@ -36,6 +36,39 @@ impl TopicLayout {
         match self {
             Self::Kafka(layout) => &layout.durability,
             Self::Native(layout) => &layout.durability,
+        }
+    }
+
+    /// Returns whether a partition starts or ends with records that the benchmark did not write.
+    pub(crate) fn has_foreign_records(&self, target: &BenchTarget) -> Result<bool, Error> {
+        match self {
+            Self::Kafka(_) => kafka::KafkaAdmin::connect(target)?.has_foreign_records(target),
+            Self::Native(_) => native::has_foreign_records(target),
+        }
+    }
+
+    /// Describes the cluster, or returns `None` if it does not respond.
+    pub(crate) fn describe_cluster(&self, target: &BenchTarget) -> Option<ClusterDescription> {
+        match self {
+            Self::Kafka(_) => kafka::KafkaAdmin::connect_once(target)
+                .ok()?
+                .describe_cluster()
+                .ok(),
+            Self::Native(_) => {
+                let mut addresses = target.bootstrap.iter();
+                addresses.find_map(|address| native::describe_cluster(address, target).ok())
+            }
+        }
+    }
+
+    /// Returns where recent produce requests spent their time. The native protocol has no request
+    /// for that.
+    pub(crate) fn produce_phases(&self, target: &BenchTarget) -> Option<BrokerPhases> {
+        match self {
+            Self::Kafka(_) => kafka::KafkaAdmin::connect_once(target)
+                .ok()?
+                .produce_phases(),
+            Self::Native(_) => None,
         }
     }
 
@@ -170,6 +203,8 @@ impl LibraryProducer {
 pub(crate) enum TopicReader {
     /// A connection that sends Fetch requests.
     Kafka(kafka::FetchReader),
+    /// A connection that fetches the existing records, and starts again whenever it has all.
+    Repeating(kafka::FetchReader),
     /// A connection with a subscription in the native protocol.
     Native(native::SubscriptionReader),
     /// The consumer of the native client library, which follows leader changes.
@@ -177,10 +212,31 @@ pub(crate) enum TopicReader {
 }
 
 impl TopicReader {
+    /// Connects consumers that read the records of `backlog` again and again, in Kafka's protocol.
+    pub(crate) fn connect_repeating(
+        settings: &RunSettings,
+        backlog: &BenchTarget,
+    ) -> Result<Vec<Self>, Error> {
+        let settings = RunSettings {
+            target: backlog.clone(),
+            ..settings.clone()
+        };
+        let readers = kafka::KafkaLayout::open(&settings)?.connect_readers(&settings)?;
+
+        let with_records = readers.into_iter().filter(|reader| !reader.is_done());
+        Ok(with_records.map(Self::Repeating).collect())
+    }
+
     /// Waits for records, or for a quarter of a second if none arrive.
     pub(crate) fn poll(&mut self) -> Result<(), Error> {
         match self {
             Self::Kafka(reader) => reader.poll(),
+            Self::Repeating(reader) => {
+                if reader.is_done() {
+                    reader.rewind();
+                }
+                reader.poll()
+            }
             Self::Native(reader) => reader.poll(),
             Self::Library(consumer) => consumer.poll(),
         }
@@ -189,7 +245,7 @@ impl TopicReader {
     /// Adds the records that the last [`Self::poll`] received to `stats`.
     pub(crate) fn count_received(&mut self, stats: &mut ConsumerStats) -> Result<(), Error> {
         match self {
-            Self::Kafka(reader) => reader.count_received(stats),
+            Self::Kafka(reader) | Self::Repeating(reader) => reader.count_received(stats),
             Self::Native(reader) => reader.count_received(stats),
             Self::Library(consumer) => {
                 consumer.count_received(stats);
@@ -203,6 +259,7 @@ impl TopicReader {
     pub(crate) fn is_done(&self) -> bool {
         match self {
             Self::Kafka(reader) => reader.is_done(),
+            Self::Repeating(_) => false,
             Self::Native(reader) => reader.is_done(),
             Self::Library(consumer) => consumer.is_done(),
         }

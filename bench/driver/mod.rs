@@ -2,5 +2,5 @@
 
 mod assignment;
 pub(crate) mod dispatch;
-mod kafka;
+pub(crate) mod kafka;
 mod native;

@@ -10,6 +10,7 @@ use rustix::event::epoll::{self, Event, EventData, EventFlags};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 
+use super::budget::RequestBudget;
 use super::schedule::RequestSchedule;
 use crate::connection::login::LoginSession;
 use crate::connection::socket::FramedSocket;
@@ -38,7 +39,11 @@ pub(crate) enum Pacing {
     /// Requests follow a schedule, however fast the broker responds.
     OpenLoop(RequestSchedule),
     /// Each response starts a new request, which keeps `in_flight` requests on each connection.
-    ClosedLoop { in_flight: usize },
+    /// The run ends early when `budget` is spent.
+    ClosedLoop {
+        in_flight: usize,
+        budget: RequestBudget,
+    },
 }
 
 /// A non-blocking connection that produces, with its requests in flight.
@@ -125,7 +130,9 @@ impl ProducerWorker {
             }
             self.flush()?;
 
-            let done = stopped || now >= self.window.end && self.is_schedule_finished();
+            let done = stopped
+                || self.is_budget_spent()
+                || now >= self.window.end && self.is_schedule_finished();
             if done && self.in_flight == 0 {
                 return Ok(());
             }
@@ -177,6 +184,10 @@ impl ProducerWorker {
         }
     }
 
+    fn is_budget_spent(&self) -> bool {
+        matches!(&self.pacing, Pacing::ClosedLoop { budget, .. } if budget.is_spent())
+    }
+
     /// Returns whether the limit on requests in flight or on queued bytes is reached.
     fn is_full(&self) -> bool {
         let queued: usize = self
@@ -221,9 +232,12 @@ impl ProducerWorker {
                     self.in_flight += 1;
                 }
             }
-            Pacing::ClosedLoop { in_flight } => {
+            Pacing::ClosedLoop { in_flight, budget } => {
                 for connection in &mut self.connections {
-                    while now < self.window.end && connection.in_flight.len() < *in_flight {
+                    while now < self.window.end
+                        && connection.in_flight.len() < *in_flight
+                        && budget.take()
+                    {
                         let started = clock::now();
                         let request = RequestStart {
                             intended: started,

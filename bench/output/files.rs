@@ -23,6 +23,19 @@ const TICKS_PER_HALF_DISTANCE: u32 = 5;
 /// The sub-buckets per bucket of an HdrHistogram with three significant digits.
 const SUB_BUCKETS: u32 = 2048;
 
+/// All files that [`write_run`] may write.
+pub(crate) const RUN_FILES: [&str; 9] = [
+    "result.json",
+    "env.json",
+    "report.html",
+    "publish.hgrm",
+    "end_to_end.hgrm",
+    "service.hgrm",
+    "send_lag.hgrm",
+    "publish.hlog",
+    "end_to_end.hlog",
+];
+
 /// Creates `dir` and its missing parents.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), Error> {
     fs::create_dir_all(dir).map_err(Error::io(format!("create {}", dir.display())))

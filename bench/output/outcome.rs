@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::cluster::{BrokerPhases, ClusterDescription};
 use crate::load::during::{self, CommandEvent, CommandExecution, PauseSummary};
 use crate::load::overhead::GeneratorOverhead;
 use crate::measure::stats::{LATE_THRESHOLD, SLOT_DURATION};
@@ -39,6 +40,12 @@ pub struct RunOutcome {
     pub valid: bool,
     /// The reasons why the run is invalid.
     pub reasons: Vec<String>,
+    /// Whether producers and consumers kept up without errors, even if the generator sent late.
+    pub held: bool,
+    /// Whether the consumers of the run's own records read less than was acknowledged.
+    pub consumers_lagged: bool,
+    /// The length of the measurement window, or of the part before the run ended.
+    pub measured_s: f64,
     /// Caveats for interpreting the results.
     pub notes: Vec<String>,
     /// Records acknowledged per second in the window, or records read if the run doesn't produce.
@@ -68,6 +75,9 @@ pub struct RunOutcome {
     pub settings: RunSettings,
     /// The durability settings that the cluster reported, by name.
     pub durability: BTreeMap<String, String>,
+    pub cluster: ClusterDescription,
+    /// The time that produce requests spent in the broker, if the broker reports it.
+    pub broker_phases_p99: Option<BrokerPhases>,
 }
 
 /// The numbers of requests and of consumed records in a run's measurement window.
@@ -164,6 +174,14 @@ impl RunOutcome {
         let publish_latency_us = LatencySummary::from_histogram(&published.publish);
         let events = during::command_events(published.window, &totals.slots, &facts.executions);
 
+        let batches_read = counts.records_read / settings.load.batch as u64;
+        let consumers_lagged = settings.mode == crate::RunMode::Both
+            && falls_short(batches_read, published.acknowledged);
+        let lateness = lateness_reason(settings, &counts);
+        let is_at_most_late = reasons
+            .iter()
+            .all(|reason| Some(reason) == lateness.as_ref());
+
         Self {
             format: RESULT_FORMAT,
             version: env!("CARGO_PKG_VERSION"),
@@ -171,6 +189,9 @@ impl RunOutcome {
             command: facts.command,
             valid: reasons.is_empty(),
             reasons,
+            held: is_at_most_late && !consumers_lagged,
+            consumers_lagged,
+            measured_s: rounded(seconds),
             notes: caveats(settings),
             rate_per_s: rounded(rate_per_s),
             bytes_per_s: rounded(bytes_per_s),
@@ -194,6 +215,8 @@ impl RunOutcome {
             },
             settings: settings.clone(),
             durability: facts.durability.into_iter().collect(),
+            cluster: ClusterDescription::default(),
+            broker_phases_p99: None,
         }
     }
 }
@@ -232,6 +255,26 @@ fn run_counts(settings: &RunSettings, totals: &RunTotals, measured: Duration) ->
     }
 }
 
+/// Returns whether `reached` requests are too few for a rate that needs `expected`.
+fn falls_short(reached: u64, expected: u64) -> bool {
+    (reached as f64 / expected.max(1) as f64) < RATE_FRACTION_MIN
+        && expected.saturating_sub(reached) > SHORTFALL_REQUESTS_MAX
+}
+
+/// Returns the reason why a run is invalid if too many of its requests started late.
+fn lateness_reason(settings: &RunSettings, counts: &RunCounts) -> Option<String> {
+    let late_fraction = counts.requests_late as f64 / counts.requests_scheduled.max(1) as f64;
+    if settings.requests_per_s().is_none() || late_fraction <= LATE_FRACTION_MAX {
+        return None;
+    }
+
+    let limit_ms = LATE_THRESHOLD.as_secs_f64() * 1e3;
+    Some(format!(
+        "{:.1} % of the requests started over {limit_ms} ms late",
+        late_fraction * 100.0
+    ))
+}
+
 /// Returns the reasons why a run is invalid, or nothing if it is valid.
 fn invalid_reasons(
     settings: &RunSettings,
@@ -252,23 +295,16 @@ fn invalid_reasons(
         format!("interrupted: {measured:.1} s were measured"),
     );
 
+    if let Some(reason) = lateness_reason(settings, counts) {
+        add(true, reason);
+    }
+
     let scheduled = counts.requests_scheduled;
     let acknowledged = counts.requests_acknowledged;
     if settings.requests_per_s().is_some() && settings.mode.produces() {
-        let late_fraction = counts.requests_late as f64 / scheduled.max(1) as f64;
-        let limit_ms = LATE_THRESHOLD.as_secs_f64() * 1e3;
-        add(
-            late_fraction > LATE_FRACTION_MAX,
-            format!(
-                "{:.1} % of the requests started over {limit_ms} ms late",
-                late_fraction * 100.0
-            ),
-        );
-
         let reached_fraction = acknowledged as f64 / scheduled.max(1) as f64;
         add(
-            reached_fraction < RATE_FRACTION_MIN
-                && scheduled.saturating_sub(acknowledged) > SHORTFALL_REQUESTS_MAX,
+            falls_short(acknowledged, scheduled),
             format!("{:.1} % of the rate was reached", reached_fraction * 100.0),
         );
     }

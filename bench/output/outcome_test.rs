@@ -90,6 +90,7 @@ fn check(rate: ProduceRate, late: u64, lost: u64, expected: &[&str]) {
     let outcome = RunOutcome::new(&settings(rate), &totals, facts());
     assert_eq!(outcome.reasons, expected);
     assert_eq!(outcome.valid, expected.is_empty());
+    assert_eq!(outcome.held, lost == 0);
     assert_eq!(outcome.rate_per_s, (1000 - lost) as f64 * 2.0);
     assert_eq!(outcome.publish_latency_us.map(|p| p.samples), Some(1000));
 }

@@ -2,12 +2,13 @@
 
 use serde_json::Value;
 
-use super::svg::{Axis, AxisScale, Chart, DataPoint, Series, escape_html};
+use super::svg::{Axis, AxisScale, CHART_STYLE, Chart, DataPoint, Series, escape_html};
+use super::table::{TextTable, format_date, format_ms};
 use crate::measure::histogram::LatencyHistogram;
 use crate::measure::stats::SLOT_DURATION;
 use crate::measure::summary::has_enough_samples;
 use crate::measure::totals::RunTotals;
-use crate::{LatencySummary, RunOutcome};
+use crate::{BrokerPhases, ClusterDescription, LatencySummary, RunOutcome};
 
 /// The points of a percentile curve for each halving of the distance to 100 %.
 const TICKS_PER_HALF_DISTANCE: u32 = 8;
@@ -31,7 +32,7 @@ const LOAD_FACTS: [(&str, &str); 10] = [
     ("consumers", "/load/consumers"),
 ];
 /// The properties of the host that a report shows: a label, and a JSON pointer into env.json.
-const HOST_FACTS: [(&str, &str); 6] = [
+pub(crate) const HOST_FACTS: [(&str, &str); 6] = [
     ("CPU", "/cpu/model"),
     ("CPUs allowed", "/cpu/allowed"),
     ("governor", "/cpu/governor"),
@@ -42,19 +43,33 @@ const HOST_FACTS: [(&str, &str); 6] = [
 
 /// The CSS of every report.
 const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:900px;margin:2em auto;\
-    padding:0 1em;color:#222}svg{width:100%;height:auto;font:11px system-ui,sans-serif}\
-    .grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.6}.x{text-anchor:middle}\
-    .y{text-anchor:end}.title{font-weight:600;font-size:13px}table{border-collapse:collapse;margin:1em 0 2em}\
+    padding:0 1em;color:#222}svg{width:100%;height:auto}\
+    .wide{font-size:13px}.wide td,.wide th{padding:.15em .5em}.wide td:first-child{white-space:nowrap}\
+    table{border-collapse:collapse;margin:1em 0 2em}\
     td,th{padding:.15em .8em;text-align:right;border-bottom:1px solid #ddd}\
-    td:first-child,th:first-child,.facts td{text-align:left}pre{background:#f5f5f5;padding:.8em;\
+    td:first-child,th:first-child,.facts td,.facts th{text-align:left}pre{background:#f5f5f5;padding:.8em;\
     white-space:pre-wrap;overflow-wrap:anywhere;font-size:12px}.bad{color:#b00020;font-weight:600}";
+
+/// Defines the latencies that every report shows.
+pub(crate) const LATENCY_TERMS: &str = "<p><b>Publish</b> is the time from a request's scheduled \
+    start to its acknowledgement. <b>End to end</b> is the time from that start until a consumer \
+    has the records.</p>\n";
+/// Defines the latencies that only the report of a single run shows.
+const RUN_TERMS: &str = "<p>Publish has two parts. <b>Send lag</b> is the generator's delay from \
+    the scheduled to the actual start, and <b>service time</b> is the rest. <b>Fetch</b> is the \
+    time from requesting existing records to receiving them.</p>\n";
+/// Defines the phases that corelog times.
+pub(crate) const PHASE_TERMS: &str = "<p>A produce request waits behind others of its connection \
+    (queue), is appended by its partition's core (hop), reaches the leader's disk (flush) and a \
+    quorum (replication), and is answered (send). The figures are from the slowest node, and cover \
+    all its producers in the 10 seconds before the run ended. Percentiles do not add up.</p>\n";
 
 /// Returns a complete HTML document. Escapes `title`, but not `body`.
 pub(crate) fn render_page(title: &str, body: &str) -> String {
     let title = escape_html(title);
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>{title}</title>\n\
-         <style>{STYLE}</style></head>\n<body>\n<h1>{title}</h1>\n{body}</body></html>\n"
+         <style>{STYLE}{CHART_STYLE}</style></head>\n<body>\n<h1>{title}</h1>\n{body}</body></html>\n"
     )
 }
 
@@ -62,6 +77,8 @@ pub(crate) fn render_page(title: &str, body: &str) -> String {
 pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: &Value) -> String {
     let mut body = render_verdict(outcome);
     body += &render_latency_table(outcome);
+    body += LATENCY_TERMS;
+    body += RUN_TERMS;
 
     let curves = percentile_chart(&[
         ("publish", &totals.published.publish),
@@ -93,6 +110,9 @@ pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: 
             pauses.count, pauses.p50, pauses.p99, pauses.max
         );
     }
+
+    body.extend(outcome.broker_phases_p99.map(render_phases));
+    body += &render_cluster("Cluster", &outcome.cluster, outcome.started_ms);
     body += &render_details(outcome, environment);
 
     let target = &outcome.settings.target;
@@ -100,6 +120,27 @@ pub(crate) fn render_run(outcome: &RunOutcome, totals: &RunTotals, environment: 
     let protocol = target.driver.description();
     let rate = outcome.settings.load.rate;
     render_page(&format!("{topic} at {rate}/s, {protocol}"), &body)
+}
+
+/// Renders the section on the time that produce requests spent in the broker.
+fn render_phases(phases: BrokerPhases) -> String {
+    let mut table = TextTable::new(&[&["p99, ms"], &BrokerPhases::NAMES[..]].concat());
+    let row = table.rows.push_mut(vec![format!("node {}", phases.node)]);
+    row.extend(phases.micros().map(|micros| format_ms(micros as f64)));
+
+    format!(
+        "<h2>Where the time went</h2>\n{}{PHASE_TERMS}",
+        table.to_html("wide")
+    )
+}
+
+/// Renders a section that describes `cluster`, with the date of its measurement.
+pub(crate) fn render_cluster(title: &str, cluster: &ClusterDescription, started_ms: u64) -> String {
+    let mut rows = render_fact_row("date", &format_date(started_ms));
+    for (name, value) in cluster.facts() {
+        rows += &render_fact_row(&name, &value);
+    }
+    format!("<h2>{title}</h2>\n<table class=\"facts\">{rows}</table>\n")
 }
 
 /// Renders whether the run is valid, its throughput, and its notes.
@@ -136,7 +177,7 @@ fn render_latency_table(outcome: &RunOutcome) -> String {
         ("fetch", outcome.fetch_time_us),
     ];
 
-    let mut html = "<table><tr><th>&micro;s</th><th>p50</th><th>p90</th><th>p99</th>\
+    let mut html = "<table><tr><th>ms</th><th>p50</th><th>p90</th><th>p99</th>\
         <th>p99.9</th><th>p99.99</th><th>max</th><th>samples</th></tr>\n"
         .to_owned();
     for (name, summary) in rows {
@@ -148,7 +189,7 @@ fn render_latency_table(outcome: &RunOutcome) -> String {
 }
 
 /// Closes an HTML table of percentiles, and adds a note if some lack enough samples.
-pub(crate) fn close_latency_table(table: &str) -> String {
+fn close_latency_table(table: &str) -> String {
     if table.contains("&ndash;") {
         format!(
             "{table}</table>\n<p>Note: {}.</p>\n",
@@ -162,7 +203,7 @@ pub(crate) fn close_latency_table(table: &str) -> String {
 /// Renders a table row with the percentiles, maximum and sample count of `summary`.
 fn render_latency_row(name: &str, summary: &LatencySummary) -> String {
     let cell = |value: Option<f64>| match value {
-        Some(value) => format!("<td>{value:.1}</td>"),
+        Some(value) => format!("<td>{}</td>", format_ms(value)),
         None => "<td>&ndash;</td>".to_owned(),
     };
     let cells: String = summary.percentiles().map(cell).concat();
@@ -300,14 +341,22 @@ fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
 
 /// Renders a table row for each label in `shown` whose JSON pointer has a value in `json`.
 fn render_fact_rows(json: &Value, shown: &[(&str, &str)]) -> Vec<String> {
-    let rows = shown
+    let facts = select_facts(json, shown).into_iter();
+    facts
+        .map(|(name, value)| render_fact_row(name, &value))
+        .collect()
+}
+
+/// Returns each label in `shown` whose JSON pointer has a value in `json`, with that value.
+pub(crate) fn select_facts<'a>(json: &Value, shown: &[(&'a str, &str)]) -> Vec<(&'a str, String)> {
+    let facts = shown
         .iter()
         .filter_map(|(name, pointer)| match json.pointer(pointer)? {
             Value::Null => None,
-            Value::String(text) => Some(render_fact_row(name, text)),
-            other => Some(render_fact_row(name, &other.to_string())),
+            Value::String(text) => Some((*name, text.clone())),
+            other => Some((*name, other.to_string())),
         });
-    rows.collect()
+    facts.collect()
 }
 
 /// Renders a table row with a name and a value.

@@ -10,6 +10,12 @@ const MARGIN_RIGHT: f64 = 130.0;
 const MARGIN_TOP: f64 = 30.0;
 const MARGIN_BOTTOM: f64 = 50.0;
 const LEGEND_LINE_HEIGHT: f64 = 18.0;
+/// A generous width of one character of the legend.
+const LEGEND_CHARACTER_WIDTH: f64 = 6.5;
+/// The CSS of every chart.
+pub(crate) const CHART_STYLE: &str = "svg{font:11px system-ui,sans-serif}\
+    .grid{stroke:#ddd;fill:none}.line{fill:none;stroke-width:1.6}.x{text-anchor:middle}\
+    .y{text-anchor:end}.title{font-weight:600;font-size:13px}";
 /// The number of points up to which a line also gets a marker at each point.
 const MARKED_POINTS_MAX: usize = 40;
 /// The colours of the series. Readers with red-green colour blindness can distinguish them too.
@@ -139,11 +145,16 @@ fn axis_range(scale: AxisScale, values: impl Iterator<Item = f64>) -> (f64, f64)
         return (0.0, 1.0);
     }
 
+    // A logarithmic axis needs a factor of 5 to be sure of two ticks.
+    let padding = match scale {
+        AxisScale::Log => (5f64.log10() - (high - low)).max(0.0) / 2.0,
+        AxisScale::Linear | AxisScale::Percentile => 0.0,
+    };
     let low = match scale {
         AxisScale::Linear | AxisScale::Percentile => low.min(0.0),
-        AxisScale::Log => low - 0.05,
+        AxisScale::Log => low - padding - 0.05,
     };
-    let high = high + (high - low) * 0.03;
+    let high = high + padding + (high - low) * 0.03;
     if high - low < 1e-6 {
         return (low, low + 1.0);
     }
@@ -154,15 +165,37 @@ fn axis_range(scale: AxisScale, values: impl Iterator<Item = f64>) -> (f64, f64)
 impl Chart {
     /// Renders the chart and its legend as an `<svg>` element.
     pub(crate) fn to_svg(&self) -> String {
+        format!("<svg {}>\n{}</svg>\n", self.svg_attributes(), self.draw())
+    }
+
+    /// Renders the chart as a file of its own. Its background keeps it legible on a dark page.
+    pub(crate) fn to_svg_file(&self) -> String {
+        format!(
+            "<svg xmlns=\"http://www.w3.org/2000/svg\" {}>\n<style>{CHART_STYLE}</style>\n\
+             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{}</svg>\n",
+            self.svg_attributes(),
+            self.draw()
+        )
+    }
+
+    /// Returns the label and the size of the `<svg>` element, which grows with a wide legend.
+    fn svg_attributes(&self) -> String {
+        let lengths = self.series.iter().map(|series| series.name.chars().count());
+        let legend_width = (lengths.max().unwrap_or(0) + 2) as f64 * LEGEND_CHARACTER_WIDTH;
+        let width = CHART_WIDTH + (legend_width - MARGIN_RIGHT).max(0.0);
+
+        let label = escape_html(&self.title);
+        format!("viewBox=\"0 0 {width} {CHART_HEIGHT}\" role=\"img\" aria-label=\"{label}\"")
+    }
+
+    /// Returns the SVG elements of the axes, the series and the legend.
+    fn draw(&self) -> String {
         let points = || self.series.iter().flat_map(|series| series.points.iter());
         let x_range = axis_range(self.x.scale, points().map(|point| point.x));
         let y_range = axis_range(self.y.scale, points().map(|point| point.y));
         let area = PlotArea { x_range, y_range };
 
-        let mut out = format!(
-            "<svg viewBox=\"0 0 {CHART_WIDTH} {CHART_HEIGHT}\" role=\"img\" aria-label=\"{}\">\n",
-            escape_html(&self.title)
-        );
+        let mut out = String::new();
         self.draw_axes(&area, &mut out);
 
         for (index, series) in self.series.iter().enumerate() {
@@ -180,7 +213,7 @@ impl Chart {
             );
         }
 
-        out + "</svg>\n"
+        out
     }
 
     /// Appends the grid, the tick labels and the titles to `out`.
@@ -326,6 +359,8 @@ pub(crate) fn escape_html(text: &str) -> String {
         .replace('<', "&lt;")
         .replace('>', "&gt;")
         .replace('"', "&quot;")
+        // XML allows almost no control characters.
+        .replace(char::is_control, " ")
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -38,8 +39,7 @@ class Load:
         self.out = os.path.join(options.build, "cluster-run")
         self.path = os.path.join(self.out, "result.json")
         self.log = os.path.join(options.build, "cluster-run.log")
-        if os.path.exists(self.path):
-            os.remove(self.path)
+        shutil.rmtree(self.out, ignore_errors=True)
         command = [
             options.binary, "bench", "run", "--bootstrap", cluster.address, "--topic", topic,
             "--size", str(SIZE), "--duration", f"{round(seconds * 1e3)}ms", "--out", self.out, *arguments,

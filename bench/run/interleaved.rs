@@ -1,6 +1,7 @@
 //! `corelog bench run --against`: runs one load on two clusters alternately, so that changes on the
 //! host affect both.
 
+use crate::output::earlier;
 use crate::{Comparison, Error, ErrorKind, RunSettings, StopSignal, compare, run};
 
 /// The output subdirectories of side A, the other cluster, and side B, the cluster in the settings.
@@ -13,7 +14,7 @@ const SIDE_DIRS: [&str; 2] = ["a", "b"];
 /// subdirectory in the directory of its side.
 ///
 /// # Errors
-/// `Usage` if the output directory already has runs. Also any error of [`run()`] or [`compare()`].
+/// Any error of [`run()`] or [`compare()`].
 pub fn run_against(
     settings: &RunSettings,
     other_bootstrap: &[String],
@@ -23,12 +24,11 @@ pub fn run_against(
     on_progress: &mut dyn FnMut(&str),
 ) -> Result<Comparison, Error> {
     let out = &settings.out;
-    if SIDE_DIRS.iter().any(|side| out.join(side).exists()) {
-        let message = format!(
-            "{} has runs already: name another directory with --out",
-            out.display()
-        );
-        return Err(Error::usage(message));
+    settings.validate()?;
+    if let Some(message) =
+        earlier::move_aside(out, &[SIDE_DIRS, ["compare.json", "report.html"]].concat())?
+    {
+        on_progress(&message);
     }
 
     let clusters = [other_bootstrap, &settings.target.bootstrap];

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::single_test::settings;
 use crate::sink::broker::{RespondAt, SinkBroker};
-use crate::{ErrorKind, ProduceRate, StopSignal, run_against};
+use crate::{ProduceRate, StopSignal, run_against};
 
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
@@ -57,5 +57,6 @@ fn the_slower_of_two_clusters_is_identified() {
         &StopSignal::default(),
         &mut |_| {},
     );
-    assert_eq!(again.unwrap_err().kind, ErrorKind::Usage);
+    assert_eq!(again.unwrap().runs_a, 5);
+    assert!(dir.path().join("earlier/1/a/005/result.json").exists());
 }

@@ -5,8 +5,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corelog_base::{Monotonic, entropy};
+use serde_json::Value;
 
 use crate::driver::dispatch::{TopicLayout, TopicReader};
+use crate::load::budget::RequestBudget;
 use crate::load::during::{self, CommandExecution};
 use crate::load::library_worker::LibraryWorker;
 use crate::load::overhead::GeneratorOverhead;
@@ -16,11 +18,12 @@ use crate::measure::stats::{
     ConsumerStats, MeasurementWindow, ProducerStats, RecordFilter, SharedStats,
 };
 use crate::measure::totals::RunTotals;
+use crate::output::earlier;
 use crate::output::files;
 use crate::output::outcome::RunFacts;
 use crate::output::progress;
 use crate::stop::StopSignal;
-use crate::{Acks, Error, RunMode, RunOutcome, RunSettings, clock, environment};
+use crate::{Acks, BenchTarget, Error, RunMode, RunOutcome, RunSettings, clock, environment};
 
 /// The time from spawning the threads to the first request, so that all of them are ready.
 const START_DELAY: Duration = Duration::from_millis(100);
@@ -33,6 +36,17 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The handle of a thread that returns a `T` or an error.
 type FallibleThread<T> = JoinHandle<Result<T, Error>>;
+
+/// The properties of a run that only a suite sets.
+#[derive(Default)]
+pub(crate) struct RunExtras {
+    /// The description of the host, if it has been probed already.
+    pub environment: Option<Value>,
+    /// The limit on the requests of a closed loop.
+    pub budget: RequestBudget,
+    /// Another topic, which the consumers read again and again instead of the run's own.
+    pub backlog: Option<BenchTarget>,
+}
 
 /// Runs the benchmark once, writes its output directory, and returns the results.
 ///
@@ -47,15 +61,36 @@ pub fn run(
     stop: &StopSignal,
     on_progress: &mut dyn FnMut(&str),
 ) -> Result<RunOutcome, Error> {
+    run_with(settings, &RunExtras::default(), command, stop, on_progress)
+}
+
+/// Runs the benchmark like [`run()`], with `extras`.
+pub(crate) fn run_with(
+    settings: &RunSettings,
+    extras: &RunExtras,
+    command: &[String],
+    stop: &StopSignal,
+    on_progress: &mut dyn FnMut(&str),
+) -> Result<RunOutcome, Error> {
     settings.validate()?;
     files::create_dir(&settings.out)?;
 
     // Probe the host first, because the probes would disturb the run.
-    let environment = environment(&settings.out);
+    let environment = extras
+        .environment
+        .clone()
+        .unwrap_or_else(|| environment(&settings.out));
     let overhead = GeneratorOverhead::measure(&settings.load)?;
 
     let layout = TopicLayout::open(settings)?;
-    let mut threads = RunThreads::start(settings, &layout, stop)?;
+    if settings.mode.produces() {
+        check_topic_is_own(&layout, &settings.target, on_progress)?;
+    }
+    let cluster = layout
+        .describe_cluster(&settings.target)
+        .unwrap_or_default();
+
+    let mut threads = RunThreads::start(settings, extras, &layout, stop)?;
     let window = threads.window;
 
     let until_window = window.begin.since(clock::now());
@@ -65,7 +100,7 @@ pub fn run(
 
     let mut totals = RunTotals::new(window, threads.filter);
     let command_thread = spawn_during_command(settings, window, stop)?;
-    threads.collect_until_done(&mut totals, settings, on_progress);
+    let load_end = threads.collect_until_done(&mut totals, settings, on_progress);
 
     let mut failures = threads.join(&mut totals);
     let executions = match command_thread.map(join_thread) {
@@ -78,7 +113,10 @@ pub fn run(
     };
     failures.extend(during::command_failures(&executions, window));
 
-    let end = stop.requested_at().unwrap_or(window.end).min(window.end);
+    let mut end = stop.requested_at().unwrap_or(window.end).min(window.end);
+    if extras.budget.is_spent() {
+        end = end.min(load_end);
+    }
     let facts = RunFacts {
         command: command.to_vec(),
         started_ms: u64::try_from(started.as_millis()).unwrap_or(0),
@@ -92,9 +130,39 @@ pub fn run(
         failures,
     };
 
-    let outcome = RunOutcome::new(settings, &totals, facts);
+    let mut outcome = RunOutcome::new(settings, &totals, facts);
+    if cluster.is_corelog && settings.mode.produces() {
+        outcome.broker_phases_p99 = layout.produce_phases(&settings.target);
+    }
+    outcome.cluster = cluster;
+
+    if let Some(message) = earlier::move_aside(&settings.out, &files::RUN_FILES)? {
+        on_progress(&message);
+    }
     files::write_run(&settings.out, &outcome, &totals, &environment)?;
     Ok(outcome)
+}
+
+/// Refuses a topic with records of another program, whose consumers would receive the filler.
+/// Only warns if the topic cannot be read, because a producer needs no permission to read.
+fn check_topic_is_own(
+    layout: &TopicLayout,
+    target: &BenchTarget,
+    on_progress: &mut dyn FnMut(&str),
+) -> Result<(), Error> {
+    let topic = &target.topic;
+    match layout.has_foreign_records(target) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(Error::usage(format!(
+            "topic '{topic}' has records that the benchmark did not write: name a new topic with --topic"
+        ))),
+        Err(error) => {
+            on_progress(&format!(
+                "warning: cannot check who wrote the records of '{topic}': {error}"
+            ));
+            Ok(())
+        }
+    }
 }
 
 /// The producing and consuming threads of a run, with their statistics.
@@ -116,12 +184,14 @@ struct RunThreads {
     /// Stops the readers of a run that also produces.
     stop_readers: StopSignal,
     mode: RunMode,
+    budget: RequestBudget,
 }
 
 impl RunThreads {
     /// Opens all connections, fixes the measurement window, and spawns the threads.
     fn start(
         settings: &RunSettings,
+        extras: &RunExtras,
         layout: &TopicLayout,
         stop: &StopSignal,
     ) -> Result<Self, Error> {
@@ -140,10 +210,10 @@ impl RunThreads {
         let library_worker = uses_library
             .then(|| LibraryWorker::new(settings, run_id))
             .transpose()?;
-        let readers = if mode.consumes() {
-            layout.connect_readers(settings)?
-        } else {
-            Vec::new()
+        let readers = match &extras.backlog {
+            Some(backlog) => TopicReader::connect_repeating(settings, backlog)?,
+            None if mode.consumes() => layout.connect_readers(settings)?,
+            None => Vec::new(),
         };
 
         let start = clock::now() + START_DELAY;
@@ -173,6 +243,7 @@ impl RunThreads {
             stop: stop.clone(),
             stop_readers: StopSignal::default(),
             mode,
+            budget: extras.budget.clone(),
         };
 
         for reader in readers {
@@ -207,6 +278,7 @@ impl RunThreads {
 
         for (index, connections) in per_worker.into_iter().enumerate() {
             let pacing = worker_pacing(
+                &self.budget,
                 settings,
                 RateShare {
                     worker_index: index,
@@ -242,6 +314,7 @@ impl RunThreads {
         alive: Sender<()>,
     ) -> Result<(), Error> {
         let Pacing::OpenLoop(schedule) = worker_pacing(
+            &self.budget,
             settings,
             RateShare {
                 worker_index: 0,
@@ -316,13 +389,13 @@ impl RunThreads {
     }
 
     /// Collects statistics and reports progress every second until the load ends. Then lets the
-    /// readers catch up, and stops them.
+    /// readers catch up, and stops them. Returns when the load ended.
     fn collect_until_done(
         &mut self,
         totals: &mut RunTotals,
         settings: &RunSettings,
         on_progress: &mut dyn FnMut(&str),
-    ) {
+    ) -> Monotonic {
         let mut last = clock::now();
         let mut next = last + COLLECT_INTERVAL;
         // Nothing is ever sent. The channel disconnects when the last thread drops its sender.
@@ -339,6 +412,7 @@ impl RunThreads {
             next = next + COLLECT_INTERVAL;
         }
 
+        let load_end = clock::now();
         if self.mode == RunMode::Both {
             let deadline = clock::now() + CATCH_UP_TIME_MAX;
             while clock::now() < deadline && !self.readers.iter().all(JoinHandle::is_finished) {
@@ -352,6 +426,7 @@ impl RunThreads {
         }
 
         self.stop_readers.request();
+        load_end
     }
 
     /// Waits for all threads, collects their last statistics, and returns their distinct errors.
@@ -398,7 +473,12 @@ fn join_thread<T>(thread: FallibleThread<T>) -> Result<T, String> {
 }
 
 /// Returns one worker's pacing: an open loop for a fixed rate, or a closed loop for rate `max`.
-fn worker_pacing(settings: &RunSettings, share: RateShare, start: Monotonic) -> Pacing {
+fn worker_pacing(
+    budget: &RequestBudget,
+    settings: &RunSettings,
+    share: RateShare,
+    start: Monotonic,
+) -> Pacing {
     match settings.requests_per_s() {
         Some(rate) => Pacing::OpenLoop(RequestSchedule::new(
             settings.load.arrivals,
@@ -408,6 +488,7 @@ fn worker_pacing(settings: &RunSettings, share: RateShare, start: Monotonic) -> 
         )),
         None => Pacing::ClosedLoop {
             in_flight: settings.load.in_flight,
+            budget: budget.clone(),
         },
     }
 }

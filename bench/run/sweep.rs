@@ -1,12 +1,19 @@
 //! `corelog bench sweep`: runs at a series of rates, up to the broker's limit. The curve of latency
 //! over load shows where a broker saturates, which a single run can't.
 
+use std::path::Path;
+
 use serde::Serialize;
 
+use crate::output::earlier;
 use crate::output::files;
 use crate::output::report;
 use crate::output::svg::{Axis, AxisScale, Chart, DataPoint, Series, escape_html};
-use crate::{Error, LatencySummary, ProduceRate, RunOutcome, RunSettings, StopSignal, run};
+use crate::output::table::{LATENCY_HEADERS, MISSING, TextTable, format_ms, latency_cells};
+use crate::{
+    ClusterDescription, Error, LatencySummary, ProduceRate, RunOutcome, RunSettings, StopSignal,
+    clock, run,
+};
 
 /// The highest rate that a sweep tries, in records per second.
 const RATE_MAX: f64 = 1e9;
@@ -29,6 +36,9 @@ pub enum SweepRates {
 pub struct SweepOutcome {
     /// The command line that started the sweep.
     pub command: Vec<String>,
+    /// When the sweep began, in milliseconds since the Unix epoch.
+    pub started_ms: u64,
+    pub cluster: ClusterDescription,
     /// The runs, sorted by requested rate.
     pub points: Vec<SweepPoint>,
     /// The highest requested rate of any valid run, in records per second.
@@ -45,6 +55,8 @@ pub struct SweepPoint {
     pub requested_rate_per_s: f64,
     /// The rate that was reached, in records per second.
     pub rate_per_s: f64,
+    /// Whether producers and consumers kept up without errors.
+    pub held: bool,
     pub valid: bool,
     /// The reasons why the run is invalid.
     pub reasons: Vec<String>,
@@ -58,6 +70,7 @@ impl SweepPoint {
             folder: dir_name,
             requested_rate_per_s: requested_rate,
             rate_per_s: outcome.rate_per_s,
+            held: outcome.held,
             valid: outcome.valid,
             reasons: outcome.reasons,
             publish_latency_us: outcome.publish_latency_us,
@@ -80,7 +93,12 @@ pub fn sweep(
 ) -> Result<SweepOutcome, Error> {
     validate_sweep(settings, rates)?;
     files::create_dir(&settings.out)?;
+    if let Some(message) = earlier::move_aside(&settings.out, &sweep_entries(&settings.out))? {
+        on_progress(&message);
+    }
 
+    let started_ms = clock::unix_ms();
+    let mut cluster = None;
     let mut points = Vec::new();
     let mut try_rate = |rate: f64| -> Result<bool, Error> {
         for attempt in 1..=ATTEMPTS_PER_RATE {
@@ -95,6 +113,7 @@ pub fn sweep(
             settings.out = settings.out.join(&dir_name);
             let outcome = run(&settings, command, stop, on_progress)?;
 
+            cluster.get_or_insert_with(|| outcome.cluster.clone());
             let valid = outcome.valid;
             points.push(SweepPoint::new(dir_name, rate, outcome));
             if valid || stop.is_requested() {
@@ -116,6 +135,8 @@ pub fn sweep(
         .reduce(f64::max);
     let sweep = SweepOutcome {
         command: command.to_vec(),
+        started_ms,
+        cluster: cluster.unwrap_or_default(),
         highest_valid_rate_per_s: highest,
         saturated,
         points,
@@ -128,6 +149,15 @@ pub fn sweep(
         &render_sweep(settings, &sweep),
     )?;
     Ok(sweep)
+}
+
+/// Returns the names of the entries that an earlier sweep may have left in `dir`.
+fn sweep_entries(dir: &Path) -> Vec<String> {
+    let is_run =
+        |name: &String| name.starts_with("rate-") && dir.join(name).join("result.json").exists();
+    let runs = earlier::entry_names(dir).filter(is_run);
+    runs.chain(["sweep.json", "report.html"].map(str::to_owned))
+        .collect()
 }
 
 /// Checks that the mode produces, and that there are rates and all are in range.
@@ -223,30 +253,38 @@ fn render_sweep(settings: &RunSettings, sweep: &SweepOutcome) -> String {
     let mut body = format!("<p>{}.</p>\n", sweep_verdict(sweep));
     body += &latency_by_load_chart(sweep).to_svg();
 
-    body += "<p>Hollow and dashed where a run is not valid.</p>\n<table><tr><th>records/s</th>\
-        <th>reached</th><th>p50 &micro;s</th><th>p99 &micro;s</th><th>p99.9 &micro;s</th>\
-        <th>max &micro;s</th><th>valid</th></tr>\n";
-    for point in &sweep.points {
-        let summary = point.publish_latency_us;
-        let cell = |value: Option<f64>| value.map_or("&ndash;".to_owned(), |v| format!("{v:.0}"));
-        body += &format!(
-            "<tr><td>{:.0}</td><td>{:.0}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td>\
-             <td>{}</td></tr>\n",
-            point.requested_rate_per_s,
-            point.rate_per_s,
-            cell(summary.and_then(|s| s.p50)),
-            cell(summary.and_then(|s| s.p99)),
-            cell(summary.and_then(|s| s.p99_9)),
-            cell(summary.map(|s| s.max)),
-            if point.valid {
-                "yes".to_owned()
-            } else {
-                escape_html(&point.reasons.join("; "))
-            }
-        );
-    }
-    body = report::close_latency_table(&body);
+    body += "<p>Only rates that were held are drawn: hollow where the generator sent late. \
+        The table's latencies are in ms.</p>\n";
 
+    let header = [
+        &["records/s", "reached"],
+        &LATENCY_HEADERS[..],
+        &["publish max", "valid"],
+    ];
+    let mut table = TextTable::new(&header.concat());
+    for point in &sweep.points {
+        let publish = point.publish_latency_us;
+        let rates = [point.requested_rate_per_s, point.rate_per_s];
+        let row = table
+            .rows
+            .push_mut(rates.map(|rate| format!("{rate:.0}")).into());
+        row.extend(latency_cells(publish));
+        row.extend(latency_cells(point.end_to_end_latency_us));
+        row.push(publish.map_or(MISSING.to_owned(), |summary| format_ms(summary.max)));
+        row.push(if point.valid {
+            "yes".to_owned()
+        } else {
+            point.reasons.join("; ")
+        });
+    }
+    body += &table.to_html("wide");
+    body += &format!(
+        "<p>End to end needs --mode both. Otherwise {}.</p>\n",
+        LatencySummary::TOO_FEW_SAMPLES
+    );
+
+    body += report::LATENCY_TERMS;
+    body += &report::render_cluster("Cluster", &sweep.cluster, sweep.started_ms);
     body += &format!("<pre>{}</pre>\n", escape_html(&sweep.command.join(" ")));
     report::render_page(&format!("{} by load", settings.target.topic), &body)
 }
@@ -264,7 +302,8 @@ fn latency_by_load_chart(sweep: &SweepOutcome) -> Chart {
     ];
 
     let series = selectors.map(|(name, select)| {
-        let points = sweep.points.iter().filter_map(|point| {
+        let held = sweep.points.iter().filter(|point| point.held);
+        let points = held.filter_map(|point| {
             Some(DataPoint {
                 x: point.requested_rate_per_s,
                 y: select(point)? / 1e3,
@@ -323,6 +362,7 @@ mod tests {
                 folder: String::new(),
                 requested_rate_per_s: rate,
                 rate_per_s: rate,
+                held: true,
                 valid: highest == Some(rate),
                 reasons: Vec::new(),
                 publish_latency_us: None,
@@ -331,12 +371,40 @@ mod tests {
 
             let text = sweep_verdict(&SweepOutcome {
                 command: Vec::new(),
+                started_ms: 0,
+                cluster: ClusterDescription::default(),
                 points: points.into(),
                 highest_valid_rate_per_s: highest,
                 saturated: true,
             });
             assert!(text.contains(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn only_held_rates_are_drawn() {
+        let summary = r#"{"samples": 200, "min": 1, "mean": 2, "p50": 2, "max": 3}"#;
+        let points = [(100.0, true), (200.0, false)].map(|(rate, held)| SweepPoint {
+            folder: String::new(),
+            requested_rate_per_s: rate,
+            rate_per_s: 100.0,
+            held,
+            valid: held,
+            reasons: Vec::new(),
+            publish_latency_us: serde_json::from_str(summary).unwrap(),
+            end_to_end_latency_us: None,
+        });
+
+        let chart = latency_by_load_chart(&SweepOutcome {
+            command: Vec::new(),
+            started_ms: 0,
+            cluster: ClusterDescription::default(),
+            points: points.into(),
+            highest_valid_rate_per_s: Some(100.0),
+            saturated: true,
+        });
+        assert_eq!(chart.series[0].name, "publish p50");
+        assert_eq!(chart.series[0].points.len(), 1);
     }
 
     #[test]

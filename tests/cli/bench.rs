@@ -9,7 +9,7 @@ use crate::formation::{Node, cluster, nodes};
 use crate::until::{until_json, until_success};
 use crate::{BINARY, Broker, free_address, run, scratch_dir};
 
-fn json(path: &Path) -> Value {
+pub(super) fn json(path: &Path) -> Value {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
@@ -381,4 +381,83 @@ fn two_clusters_get_one_load_in_turns() {
         (asked("a"), asked("b")),
         (old.address.as_str().into(), new.address.as_str().into())
     );
+}
+
+#[test]
+fn a_run_describes_the_broker_and_spares_foreign_records_and_earlier_results() {
+    let data = scratch_dir();
+    let kafka = free_address();
+    let native = free_address();
+    let serve = ServeCommand::new(BINARY).kafka(&kafka).native(&native);
+    let _broker = serve.data(data.path()).start();
+
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("notes.txt"), "mine").unwrap();
+    let drivers = [("native", &native), ("kafka", &kafka)];
+    let measure = |(driver, address): (&str, &String)| {
+        let load = "bench run --topic t --rate 40 --batch 2 --duration 300ms --warmup 0s";
+        let rest = [
+            "--driver",
+            driver,
+            "-b",
+            address,
+            "--out",
+            dir.path().to_str().unwrap(),
+        ];
+        run(&kafka, &Vec::from_iter(load.split(' ').chain(rest)), "")
+    };
+
+    // Each driver accepts the records of the other.
+    until_success(&kafka, &["topic", "create", "t", "-p", "2"]);
+    measure(drivers[1]);
+    for driver in drivers {
+        let (_, _, error) = measure(driver);
+        assert!(
+            error.contains("moved the earlier result") && !error.contains("cannot check"),
+            "{error}"
+        );
+    }
+    assert!(dir.path().join("notes.txt").exists());
+
+    let by_native = json(&dir.path().join("earlier/2/result.json"));
+    let cluster_id = by_native["cluster"]["cluster_id"].as_str().unwrap();
+    let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
+    let broker = concat!("corelog ", env!("CARGO_PKG_VERSION"));
+    for part in [
+        cluster_id,
+        broker,
+        " UTC",
+        "<th>ms</th>",
+        "<b>Send lag</b>",
+        "<th>replication</th>",
+    ] {
+        assert!(page.contains(part), "{part}");
+    }
+
+    // The runs don't use this partition, but the topic's consumers read all.
+    assert_eq!(run(&kafka, &["produce", "t", "-p", "1"], "order\n").0, 0);
+    for driver in drivers {
+        let (code, _, error) = measure(driver);
+        assert!(code == 2 && error.contains("did not write"), "{error}");
+    }
+    assert!(!dir.path().join("earlier/3").exists());
+}
+
+#[test]
+fn a_sweep_shows_end_to_end_and_moves_an_earlier_one_aside() {
+    let broker = Broker::start();
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir(dir.path().join("rate-7")).unwrap();
+    std::fs::write(dir.path().join("rate-7/result.json"), "{}").unwrap();
+
+    let sweep = "bench sweep --topic t --rates 20 --duration 300ms --warmup 0s --out";
+    let (_, text, error) = broker.run(
+        &Vec::from_iter(sweep.split(' ').chain(dir.path().to_str())),
+        "",
+    );
+    assert!(text.contains("END TO END"), "{text}{error}");
+    assert!(dir.path().join("earlier/1/rate-7/result.json").exists());
+
+    let page = std::fs::read_to_string(dir.path().join("report.html")).unwrap();
+    assert!(page.contains("<th>end to end p50</th>") && page.contains("cluster id"));
 }

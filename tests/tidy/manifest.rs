@@ -117,7 +117,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "bench",
         &[
-            "connect", "tls", "auth", "base", "record", "wire", "client", "native",
+            "connect", "tls", "auth", "base", "record", "wire", "client", "native", "metrics",
         ],
     ),
     ("mirror", &["tier", "base", "record", "wire", "client"]),

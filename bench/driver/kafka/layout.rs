@@ -172,7 +172,12 @@ async fn find_or_create_topic(
             configs: Vec::new(),
         };
         for (_, outcome) in client.create_topics(&[topic], false).await? {
-            outcome?;
+            // The queried broker may not have known yet of a topic that was just created.
+            if let Err(error) = outcome
+                && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)
+            {
+                return Err(error.into());
+            }
         }
     }
 
@@ -196,7 +201,7 @@ fn replication_factor(topic: &TopicMetadata) -> Option<i16> {
 }
 
 /// Requests the earliest and the latest offset of each partition that the run uses.
-async fn fetch_spans(
+pub(super) async fn fetch_spans(
     client: &Client,
     target: &BenchTarget,
 ) -> Result<BTreeMap<PartitionIndex, PartitionSpan>, Error> {

@@ -4,11 +4,13 @@
 //! are pre-encoded, so sending one allocates nothing. Only the `client` driver, which survives a
 //! leader change, produces through corelog-client.
 
+mod admin;
 mod layout;
 mod produce_codec;
 mod producer;
 mod reader;
 
+pub(crate) use admin::{DELETE_DELAY_SETTING, KafkaAdmin, RETENTION_CHECK_SETTING};
 pub(crate) use layout::KafkaLayout;
 pub(crate) use produce_codec::KafkaProduceCodec;
 pub(crate) use producer::KafkaLibraryProducer;

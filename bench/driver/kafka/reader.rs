@@ -54,6 +54,8 @@ pub(crate) struct FetchReader {
 /// How far a reader has got in one partition.
 #[derive(Clone, Copy, Debug)]
 struct FetchProgress {
+    /// The partition's earliest offset when the run started.
+    first: Offset,
     /// The next offset to read.
     next: Offset,
     /// The partition's end offset when the run started.
@@ -74,6 +76,7 @@ impl FetchReader {
 
         let partitions = leader.partitions.iter().map(|span| {
             let progress = FetchProgress {
+                first: span.first,
                 next: if reads_history { span.first } else { span.end },
                 end: span.end,
             };
@@ -98,6 +101,13 @@ impl FetchReader {
     /// records.
     pub(crate) fn is_done(&self) -> bool {
         self.reads_history && self.unfinished_partitions().next().is_none()
+    }
+
+    /// Continues reading at the earliest offsets.
+    pub(crate) fn rewind(&mut self) {
+        for progress in self.partitions.values_mut() {
+            progress.next = progress.first;
+        }
     }
 
     /// Returns the partitions that the next Fetch request includes.

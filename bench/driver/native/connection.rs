@@ -1,6 +1,7 @@
 //! Sets up native connections: the Hello handshake on the benchmark's own sockets, and the client
 //! library's connection.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use corelog_connect::Security;
@@ -63,33 +64,7 @@ pub(super) fn open_connection(
     security: &Security,
 ) -> Result<(FramedSocket, LoginSession, u16), Error> {
     let (mut socket, session) = LoginSession::open(address, Framing::Native, security)?;
-    socket.set_read_timeout(HELLO_TIMEOUT)?;
-
-    let ranges = Api::ALL
-        .into_iter()
-        .map(supported_versions)
-        .map(|range| ApiVersionRange {
-            api: range.api,
-            min: range.min,
-            max: range.max,
-        });
-    let hello = HelloRequest {
-        client: CLIENT_NAME.to_owned(),
-        software: CLIENT_NAME.to_owned(),
-        ranges: ranges.collect(),
-    };
-    send_frame(&mut socket, encode(0, 0, &hello, Vec::new())?)?;
-
-    let requested_at = clock::now();
-    let frame = loop {
-        if let Some(frame) = socket.next_frame()? {
-            break frame;
-        }
-        if !socket.fill()? && clock::now().since(requested_at) > HELLO_TIMEOUT {
-            let message = "the broker did not respond to a Hello request in time";
-            return Err(Error::new(ErrorKind::Unreachable, message));
-        }
-    };
+    let frame = exchange_hello(&mut socket)?;
 
     let meta = response_meta(socket.bytes(frame), Api::Hello, 1)?;
     let response = meta.read::<HelloResponse>()?;
@@ -112,6 +87,37 @@ pub(super) fn open_connection(
     })?;
 
     Ok((socket, session, version))
+}
+
+/// Sends Hello, and returns the location of the response in the input of `socket`.
+pub(super) fn exchange_hello(socket: &mut FramedSocket) -> Result<Range<usize>, Error> {
+    socket.set_read_timeout(HELLO_TIMEOUT)?;
+
+    let ranges = Api::ALL
+        .into_iter()
+        .map(supported_versions)
+        .map(|range| ApiVersionRange {
+            api: range.api,
+            min: range.min,
+            max: range.max,
+        });
+    let hello = HelloRequest {
+        client: CLIENT_NAME.to_owned(),
+        software: CLIENT_NAME.to_owned(),
+        ranges: ranges.collect(),
+    };
+    send_frame(socket, encode(0, 0, &hello, Vec::new())?)?;
+
+    let requested_at = clock::now();
+    loop {
+        if let Some(frame) = socket.next_frame()? {
+            return Ok(frame);
+        }
+        if !socket.fill()? && clock::now().since(requested_at) > HELLO_TIMEOUT {
+            let message = "the broker did not respond to a Hello request in time";
+            return Err(Error::new(ErrorKind::Unreachable, message));
+        }
+    }
 }
 
 /// Writes the parts of an encoded frame to `socket`, and flushes it.

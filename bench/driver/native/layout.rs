@@ -196,7 +196,10 @@ async fn find_or_create_topic(client: &Client, target: &BenchTarget) -> Result<(
 }
 
 /// Requests the earliest and the latest offset of each partition that the run uses.
-async fn fetch_spans(client: &Client, target: &BenchTarget) -> Result<Vec<PartitionSpan>, Error> {
+pub(super) async fn fetch_spans(
+    client: &Client,
+    target: &BenchTarget,
+) -> Result<Vec<PartitionSpan>, Error> {
     let list_offsets = async |position: Position| {
         let positions = (0..target.partitions).map(|index| (PartitionIndex(index), position));
         client.offsets(&target.topic, &positions.collect()).await

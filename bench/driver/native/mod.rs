@@ -7,12 +7,14 @@
 
 mod connection;
 mod consumer;
+mod inspect;
 mod layout;
 mod produce_codec;
 mod producer;
 mod reader;
 
 pub(crate) use consumer::NativeLibraryConsumer;
+pub(crate) use inspect::{describe_cluster, has_foreign_records};
 pub(crate) use layout::NativeLayout;
 pub(crate) use produce_codec::NativeProduceCodec;
 pub(crate) use producer::NativeLibraryProducer;

@@ -6,21 +6,25 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use corelog_bench::{
-    Comparison, DuringCommand, Error, ErrorKind, Estimate, LatencySummary, ProduceRate, RunOutcome,
-    RunSettings, StopSignal, SweepRates,
+    BrokerPhases, Comparison, DuringCommand, Error, Estimate, LatencySummary, ProduceRate,
+    RunOutcome, RunSettings, StopSignal, SuiteResult, SweepPoint, SweepRates,
 };
 
-use super::load::{BenchLoadArgs, parse_driver_addresses};
-use crate::connection::credentials::{ClusterRoute, redact_argument};
-use crate::output::error::{
-    CommandError, EXIT_REFUSED, EXIT_UNREACHABLE, EXIT_USAGE, hint_for_error_code,
+use super::invocation::{
+    print_report_path, redacted_command_line, to_command_error, with_security_fallback,
 };
+use super::load::{BenchLoadArgs, parse_driver_addresses};
+use super::suite::{BenchSuiteArgs, compare_suites};
+use crate::connection::credentials::ClusterRoute;
+use crate::output::error::CommandError;
 use crate::output::print::{OutputFormat, print, print_json, print_stderr};
 use crate::output::terminal::format_table;
 use crate::process::runtime::run;
 use crate::values::quantity::parse_duration;
 
 const BYTES_PER_MB: f64 = 1e6;
+/// The headers of the figures in a [`latency_row`].
+const LATENCY_COLUMNS: [&str; 7] = ["P50", "P90", "P99", "P99.9", "P99.99", "MAX", "SAMPLES"];
 
 /// Benchmark a broker in an open loop: latency counts from a request's scheduled start.
 #[derive(Args)]
@@ -32,6 +36,7 @@ pub(crate) struct BenchArgs {
 /// The subcommands of `corelog bench`.
 #[derive(Subcommand)]
 enum BenchCommand {
+    Suite(BenchSuiteArgs),
     Run(BenchRunArgs),
     Sweep(BenchSweepArgs),
     Compare(BenchCompareArgs),
@@ -62,15 +67,16 @@ struct BenchSweepArgs {
     out: PathBuf,
 }
 
-/// Report whether B differs from A, with confidence intervals. Works best with five or more
-/// alternating runs on each side. Exits with 1 if a run is not valid.
+/// Put two suites on one page, or report whether the runs of B differ from those of A. Runs get
+/// confidence intervals, which work best with five or more alternating runs on each side. Exits
+/// with 1 if such a run is not valid, or if a suite did not finish.
 #[derive(Args)]
 struct BenchCompareArgs {
-    /// The results of A: the directory of a run, or a directory of such directories.
+    /// The results of A: the directory of a suite or a run, or a directory of runs.
     a: PathBuf,
     /// The results of B, in the same form.
     b: PathBuf,
-    /// The directory for compare.json and a report.
+    /// The directory for compare.json and a report. Default for suites: A-vs-B.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// How results are printed.
@@ -107,7 +113,7 @@ struct BenchRunArgs {
     /// Records per second, or max: as many as the broker accepts, in a closed loop.
     #[arg(long, value_name = "PER_S|max")]
     rate: ProduceRate,
-    /// The directory for the results.
+    /// The directory for the results. An earlier result moves to earlier/N in it.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
     /// A shell command that disrupts the cluster during the run, such as 'kill -9 1234'. The
@@ -151,6 +157,7 @@ impl BenchArgs {
     /// Runs the selected `bench` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
+            BenchCommand::Suite(command) => run(run_interruptible(move |stop| command.run(stop))),
             BenchCommand::Run(command) => run(run_interruptible(move |stop| command.run(stop))),
             BenchCommand::Sweep(command) => run(run_interruptible(move |stop| command.run(stop))),
             BenchCommand::Compare(command) => run(async move { command.run() }),
@@ -270,6 +277,7 @@ impl BenchSweepArgs {
             "NOT VALID",
         ];
         print(&format_latency_table(&header, &rows))?;
+        print(&format_end_to_end_table(&sweep.points))?;
         print_report_path(&out_dir)?;
 
         match sweep.highest_valid_rate_per_s {
@@ -283,8 +291,15 @@ impl BenchSweepArgs {
 
 impl BenchCompareArgs {
     fn run(self) -> Result<(), CommandError> {
+        if SuiteResult::exists_in(&self.a) || SuiteResult::exists_in(&self.b) {
+            return compare_suites(&self.a, &self.b, self.out.as_deref(), self.format);
+        }
+
         let comparison = corelog_bench::compare(&self.a, &self.b, self.out.as_deref());
         let comparison = comparison.map_err(|error| to_command_error(&error))?;
+        if let Some(message) = &comparison.moved_aside {
+            print_stderr(message);
+        }
         print_comparison(&comparison, self.format, self.out.as_deref())
     }
 }
@@ -326,19 +341,9 @@ fn measure_with_fallback<T>(
     mut settings: RunSettings,
     measure: impl Fn(&RunSettings) -> Result<T, Error>,
 ) -> Result<T, CommandError> {
-    let mut result = measure(&settings);
-    if let Some(fallback) = result
-        .as_ref()
-        .err()
-        .and_then(|error| route.fallback_security(error.mismatch))
-    {
-        settings.target.security = fallback;
-        result = measure(&settings);
-    }
-
-    result.map_err(|error| match error.mismatch {
-        Some(_) => route.with_connect_hint(to_command_error(&error), error.mismatch),
-        None => to_command_error(&error),
+    with_security_fallback(route, |security| {
+        settings.target.security = security;
+        measure(&settings)
     })
 }
 
@@ -384,8 +389,18 @@ fn print_comparison(
     }
 }
 
-fn print_report_path(out_dir: &Path) -> Result<(), CommandError> {
-    print(&format!("\n{}\n", out_dir.join("report.html").display()))
+/// Formats the end-to-end latencies of a sweep, or nothing if it had no consumers.
+fn format_end_to_end_table(points: &[SweepPoint]) -> String {
+    let rows = Vec::from_iter(points.iter().filter_map(|point| {
+        let name = format!("at {:.0}/s", point.requested_rate_per_s);
+        Some(latency_row(&name, point.end_to_end_latency_us.as_ref()?))
+    }));
+    if rows.is_empty() {
+        return String::new();
+    }
+
+    let header = [&["END TO END, US"], &LATENCY_COLUMNS[..]].concat();
+    format!("\n{}", format_table(&header, &rows))
 }
 
 /// Formats a table of percentiles, with a footnote if one is missing for lack of samples.
@@ -396,14 +411,6 @@ fn format_latency_table(header: &[&str], rows: &[Vec<String>]) -> String {
     } else {
         text
     }
-}
-
-/// Returns the arguments of this process with secrets hidden, for the report.
-fn redacted_command_line() -> Vec<String> {
-    let arguments = std::env::args_os();
-    arguments
-        .map(|argument| redact_argument(&argument.to_string_lossy()))
-        .collect()
 }
 
 /// Fails with the reasons if the benchmark run is not valid.
@@ -418,31 +425,9 @@ fn check_run_valid(outcome: &RunOutcome) -> Result<(), CommandError> {
     }
 }
 
-/// Converts an error of the benchmark into an exit code, a message and a hint.
-fn to_command_error(error: &Error) -> CommandError {
-    CommandError {
-        code: match error.kind {
-            ErrorKind::Usage => EXIT_USAGE,
-            ErrorKind::Unreachable => EXIT_UNREACHABLE,
-            ErrorKind::Refused | ErrorKind::Protocol | ErrorKind::Io => EXIT_REFUSED,
-        },
-        message: error.to_string(),
-        hint: hint_for_error_code(&error.to_string()),
-    }
-}
-
 /// Formats the latencies, throughput, pauses and notes of one run.
 fn format_outcome(outcome: &RunOutcome) -> String {
-    let header = [
-        "MICROSECONDS",
-        "P50",
-        "P90",
-        "P99",
-        "P99.9",
-        "P99.99",
-        "MAX",
-        "SAMPLES",
-    ];
+    let header = [&["MICROSECONDS"], &LATENCY_COLUMNS[..]].concat();
     let lines = [
         ("publish", &outcome.publish_latency_us),
         ("end to end", &outcome.end_to_end_latency_us),
@@ -476,6 +461,16 @@ fn format_outcome(outcome: &RunOutcome) -> String {
         text += &format!(
             "after an event: p50 {:.1}, p99 {:.1}, max {:.1} ms, of {}\n",
             pauses.p50, pauses.p99, pauses.max, pauses.count
+        );
+    }
+
+    if let Some(phases) = outcome.broker_phases_p99 {
+        let named = BrokerPhases::NAMES.iter().zip(phases.micros());
+        let list =
+            Vec::from_iter(named.map(|(name, micros)| format!("{name} {micros}"))).join(", ");
+        text += &format!(
+            "p99 in node {} over the last 10 s, in microseconds: {list}\n",
+            phases.node
         );
     }
 

@@ -29,7 +29,8 @@ pub(crate) struct BenchLoadArgs {
     bootstrap: Vec<String>,
     #[command(flatten)]
     credentials: CredentialArgs,
-    /// The topic, which is created if it does not exist.
+    /// The topic, which is created if it does not exist. It stays afterwards. A run does not write
+    /// to a topic that has records of another program.
     #[arg(long)]
     topic: String,
     /// The number of partitions to use. They are created if needed.
@@ -134,9 +135,9 @@ enum ModeArg {
 
 /// The CPUs of `--pin`. It is a newtype, because clap would take a `Vec` for a repeated flag.
 #[derive(Clone)]
-struct CpuList(Vec<usize>);
+pub(super) struct CpuList(pub(super) Vec<usize>);
 
-fn parse_cpu_list(text: &str) -> Result<CpuList, String> {
+pub(super) fn parse_cpu_list(text: &str) -> Result<CpuList, String> {
     parse_cpus(text).map(CpuList)
 }
 
@@ -230,13 +231,16 @@ pub(crate) fn parse_driver_addresses(
 }
 
 /// Resolves the route to the given brokers, or else to those in the driver's environment variable.
-fn resolve_driver_route(
+pub(super) fn resolve_driver_route(
     mut given: Vec<String>,
     driver: Driver,
     credentials: &CredentialArgs,
 ) -> Result<ClusterRoute, CommandError> {
     let (variable, port) = bootstrap_defaults(driver);
-    if let Some(list) = std::env::var_os(variable).filter(|_| given.is_empty()) {
+    if given.is_empty()
+        && let Some(list) = std::env::var_os(variable)
+        && !list.is_empty()
+    {
         given = list
             .to_string_lossy()
             .split(',')

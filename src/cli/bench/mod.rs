@@ -1,4 +1,6 @@
 //! `corelog bench`: the flags and the output of the benchmarks in `corelog_bench`.
 
 pub(crate) mod command;
+mod invocation;
 mod load;
+mod suite;

@@ -1,0 +1,309 @@
+//! The content of suite.json, from which all tables and charts of a suite are drawn.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use corelog_metrics::humanize::{format_bytes, format_count};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::plan::SuitePlan;
+use super::steps::{SuiteLoad, SuiteStep};
+use crate::cluster::NOT_REPORTED;
+use crate::output::report::{HOST_FACTS, select_facts};
+use crate::output::table::{LATENCY_HEADERS, latency_cells};
+use crate::{
+    BrokerPhases, ClusterDescription, Error, LatencySummary, ProduceRate, RunOutcome, TextTable,
+    clock,
+};
+
+pub(super) const SUITE_FILE: &str = "suite.json";
+/// The format version of suite.json. Readers refuse a higher one.
+const SUITE_FORMAT: u32 = 1;
+
+/// The results of one suite.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SuiteResult {
+    pub format: u32,
+    /// The cluster's name in tables and charts.
+    pub name: String,
+    /// When the suite began, in milliseconds since the Unix epoch.
+    pub started_ms: u64,
+    pub command: Vec<String>,
+    pub cluster: ClusterDescription,
+    /// The durability settings that the cluster reported, by name.
+    pub durability: BTreeMap<String, String>,
+    /// The suite's settings and the generator's host, as text. A fair comparison has the same ones.
+    pub conditions: BTreeMap<String, String>,
+    /// The settings that the user gave to all topics.
+    pub topic_configs: BTreeMap<String, String>,
+    /// The measured runs, in their order.
+    pub runs: Vec<SuiteRun>,
+    /// The reasons why the suite ended early, or left topics.
+    pub failures: Vec<String>,
+}
+
+/// The main results of one run. Its directory, `runs/NAME`, has all of them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SuiteRun {
+    pub name: String,
+    pub load: SuiteLoad,
+    /// The partitions, records and connections, as text.
+    pub shape: String,
+    /// The scheduled records per second, or `None` in a closed loop.
+    pub requested_rate_per_s: Option<f64>,
+    /// The acknowledged records per second.
+    pub rate_per_s: f64,
+    /// The acknowledged bytes of keys and values per second.
+    pub bytes_per_s: f64,
+    pub measured_s: f64,
+    /// Whether producers and consumers kept up without errors. Otherwise the run has no latencies,
+    /// because they would only show how long it lasted.
+    pub held: bool,
+    /// Whether the rate was held, and the generator was on time too.
+    pub valid: bool,
+    /// The reasons why the run is not valid.
+    pub reasons: Vec<String>,
+    pub publish_latency_us: Option<LatencySummary>,
+    pub end_to_end_latency_us: Option<LatencySummary>,
+    pub broker_phases_p99: Option<BrokerPhases>,
+    pub catch_up: Option<CatchUpResult>,
+}
+
+/// The work of the consumer and of retention during the catch-up.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CatchUpResult {
+    pub backlog_bytes: u64,
+    /// The bytes of values that the consumer read per second.
+    pub read_bytes_per_s: f64,
+    /// The records that retention was seen to delete, or `None` if it could not be watched.
+    pub retention_deleted_records: Option<u64>,
+}
+
+impl SuiteResult {
+    /// Creates the result of a suite that begins now.
+    pub(super) fn new(plan: &SuitePlan, command: &[String], environment: &Value) -> Self {
+        let settings = &plan.settings;
+        let pinned = if settings.pin.is_empty() {
+            "no".to_owned()
+        } else {
+            format!("{:?}", settings.pin)
+        };
+        let conditions = [
+            ("acks", "all".to_owned()),
+            ("compression", "none".to_owned()),
+            (
+                "security protocol",
+                settings.security.protocol().to_string(),
+            ),
+            (
+                "seconds per run",
+                settings.duration.as_secs_f64().to_string(),
+            ),
+            (
+                "seconds of warm-up",
+                settings.warmup.as_secs_f64().to_string(),
+            ),
+            ("disk limit", format_bytes(settings.disk_bytes)),
+            ("generator: pinned", pinned),
+            ("generator: version", env!("CARGO_PKG_VERSION").to_owned()),
+        ];
+        let mut conditions =
+            BTreeMap::from(conditions.map(|(name, value)| (name.to_owned(), value)));
+        for (name, value) in select_facts(environment, &HOST_FACTS) {
+            // The load average always differs. The report of each run has it.
+            if name != "load average" {
+                conditions.insert(format!("generator: {name}"), value);
+            }
+        }
+
+        Self {
+            format: SUITE_FORMAT,
+            name: settings
+                .name
+                .clone()
+                .unwrap_or_else(|| dir_name(&settings.out)),
+            started_ms: clock::unix_ms(),
+            command: command.to_vec(),
+            cluster: plan.cluster.clone(),
+            durability: BTreeMap::new(),
+            conditions,
+            topic_configs: settings.topic_configs.iter().cloned().collect(),
+            runs: Vec::new(),
+            failures: Vec::new(),
+        }
+    }
+
+    /// Returns whether `dir` holds the results of a suite.
+    pub fn exists_in(dir: &Path) -> bool {
+        dir.join(SUITE_FILE).exists()
+    }
+
+    /// Reads the suite.json in `dir`.
+    pub(super) fn read(dir: &Path) -> Result<Self, Error> {
+        let path = dir.join(SUITE_FILE);
+        let invalid = |reason: &str| Error::usage(format!("{}: {reason}", path.display()));
+        if !path.exists() {
+            return Err(invalid("no such file: compare a suite with another suite"));
+        }
+
+        let text = std::fs::read(&path).map_err(Error::io(format!("read {}", path.display())))?;
+        let json: Value = serde_json::from_slice(&text).map_err(|_| invalid("not JSON"))?;
+        if json["format"].as_u64() > Some(SUITE_FORMAT.into()) {
+            return Err(invalid("written by a newer version"));
+        }
+        serde_json::from_value(json)
+            .map_err(|error| invalid(&format!("not the result of a suite: {error}")))
+    }
+
+    /// Adds the outcome of `step`, unless the step is a warm-up.
+    pub(super) fn add(
+        &mut self,
+        step: &SuiteStep,
+        mut outcome: RunOutcome,
+        catch_up: Option<CatchUpResult>,
+    ) {
+        let Some(load) = step.load else { return };
+
+        // A node that has just started reports its version and cores only after a second.
+        if outcome.cluster.cores.len() > self.cluster.cores.len() {
+            self.cluster = outcome.cluster;
+        }
+        self.durability.extend(outcome.durability);
+
+        if !outcome.held {
+            outcome.publish_latency_us = None;
+            outcome.end_to_end_latency_us = None;
+        }
+        let mut reasons = outcome.reasons;
+        if outcome.consumers_lagged {
+            reasons.push("the consumers did not keep up".to_owned());
+        }
+
+        self.runs.push(SuiteRun {
+            name: step.name.clone(),
+            load,
+            shape: step.shape(),
+            requested_rate_per_s: match step.settings.load.rate {
+                ProduceRate::PerSecond(rate) => Some(rate),
+                ProduceRate::Max => None,
+            },
+            rate_per_s: outcome.rate_per_s,
+            bytes_per_s: outcome.bytes_per_s,
+            measured_s: outcome.measured_s,
+            held: outcome.held,
+            valid: reasons.is_empty(),
+            reasons,
+            publish_latency_us: outcome.publish_latency_us,
+            end_to_end_latency_us: outcome.end_to_end_latency_us,
+            broker_phases_p99: outcome.broker_phases_p99,
+            catch_up,
+        });
+    }
+
+    /// Returns a row per run, with latencies in milliseconds.
+    pub fn table(&self) -> TextTable {
+        let mut table = TextTable::new(&[&["run"], &SuiteRun::headers()[..]].concat());
+        for run in &self.runs {
+            table
+                .rows
+                .push([vec![run.name.clone()], run.cells()].concat());
+        }
+        table
+    }
+
+    /// Returns the lines that belong below the table: durability, catch-up, and invalid runs.
+    pub fn notes(&self) -> Vec<String> {
+        let guarantees = self
+            .guarantees()
+            .map(|(name, value)| format!("{name}: {value}"));
+        let mut notes = vec![guarantees.join(", ")];
+        notes.extend(self.catch_up().map(CatchUpResult::describe));
+
+        for run in self.runs.iter().filter(|run| !run.valid) {
+            notes.push(format!("{}: {}", run.name, run.reasons.join("; ")));
+        }
+        notes
+    }
+
+    /// Returns what an acknowledgement guarantees, in terms that apply to every broker.
+    pub(super) fn guarantees(&self) -> [(&'static str, &str); 3] {
+        let setting = |name: &str| self.durability.get(name).map(String::as_str);
+        // corelog accepts `flush.messages` without effect, so its own setting comes first.
+        let flushed = match (setting("topic durability"), setting("topic flush.messages")) {
+            (Some("disk"), _) | (None, Some("1")) => "yes",
+            (None, None) => NOT_REPORTED,
+            _ => "no",
+        };
+
+        [
+            ("flushed before the acknowledgement", flushed),
+            ("replicas", setting("replicas").unwrap_or(NOT_REPORTED)),
+            (
+                "min.insync.replicas",
+                setting("topic min.insync.replicas").unwrap_or(NOT_REPORTED),
+            ),
+        ]
+    }
+
+    pub(super) fn catch_up(&self) -> Option<CatchUpResult> {
+        self.runs.iter().find_map(|run| run.catch_up)
+    }
+}
+
+impl SuiteRun {
+    /// Returns the headers of [`Self::cells`].
+    pub(super) fn headers() -> Vec<&'static str> {
+        [
+            &["records/s", "MB/s"],
+            &LATENCY_HEADERS[..],
+            &["seconds", "result"],
+        ]
+        .concat()
+    }
+
+    /// Returns the run's figures as the cells of a table.
+    pub(super) fn cells(&self) -> Vec<String> {
+        let result = match (self.valid, self.held, self.requested_rate_per_s) {
+            (true, _, _) => "valid",
+            (false, true, _) => "sent late",
+            (false, false, Some(_)) => "not held",
+            (false, false, None) => "failed",
+        };
+
+        let mut cells = vec![
+            format!("{:.0}", self.rate_per_s),
+            format!("{:.1}", self.bytes_per_s / 1e6),
+        ];
+        cells.extend(latency_cells(self.publish_latency_us));
+        cells.extend(latency_cells(self.end_to_end_latency_us));
+        cells.extend([format!("{:.1}", self.measured_s), result.to_owned()]);
+        cells
+    }
+}
+
+impl CatchUpResult {
+    fn describe(self) -> String {
+        let retention = match self.retention_deleted_records {
+            None => "it is not known whether retention deleted meanwhile".to_owned(),
+            Some(0) => "retention was not seen to delete meanwhile".to_owned(),
+            Some(count) => format!(
+                "retention deleted {} records meanwhile",
+                format_count(count)
+            ),
+        };
+        format!(
+            "catch-up: a backlog of {} was read at {:.0} MB/s, and {retention}",
+            format_bytes(self.backlog_bytes),
+            self.read_bytes_per_s / 1e6
+        )
+    }
+}
+
+/// Returns the last component of `dir`, also for a path such as `.`.
+pub(super) fn dir_name(dir: &Path) -> String {
+    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
+    dir.file_name().map_or("suite".to_owned(), |name| {
+        name.to_string_lossy().into_owned()
+    })
+}
