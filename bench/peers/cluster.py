@@ -48,6 +48,7 @@ SHARED = [
     ("cpu", costs.cpu, KINDS),
     ("disk", repairs.lose_disk, ["kafka"]),
     ("clients-kill", real_clients.kill, KINDS),
+    ("clients-hang", real_clients.hang, KINDS),
     ("clients-restart", real_clients.restart, KINDS),
 ]
 # These parts make their own clusters of corelog.
@@ -179,7 +180,7 @@ def parse(arguments=None):
     add("--repair-rate", type=int, default=0, help="MB/s that a new disk may get; 0 is no limit")
     add("--spread", nargs="+", type=int, default=costs.PARTITIONS, metavar="N", help="partitions of bytes and fresh")
     add("--batches", nargs="+", choices=costs.BATCHES, default=list(costs.BATCHES), help="of the part cpu")
-    add("--events", type=int, default=real_clients.EVENTS, help="kills, and restarts, beside Java and librdkafka")
+    add("--events", type=int, default=real_clients.EVENTS, help="kills, hangs and restarts, beside Java and librdkafka")
     add("--warm-up", type=int, default=60, metavar="SECONDS", help="of Apache Kafka, once for all parts of a round")
     add("--load-gigabytes", type=float, default=6, metavar="GB", help="a load ends early when the nodes wrote so much")
     add("--part-limit", type=int, default=900, metavar="SECONDS", help="a part that takes longer is left out")

@@ -1,4 +1,4 @@
-"""How long Java's client and librdkafka pause when a node is killed or restarted, at their default settings.
+"""How long Java's client and librdkafka pause when a node is killed, hangs or is restarted, at their default settings.
 
 Each library runs one producer and one consumer of a group, all on one topic. Each producer sends a record to each
 partition every 10 ms. A pause is the time between two acknowledgements of a partition, or between two records that a
@@ -11,6 +11,7 @@ has not ended. They exit if a record is refused, or if a consumer skips or repea
 
 import argparse
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -143,20 +144,36 @@ def kill(cluster: Cluster, options: argparse.Namespace) -> Figures:
     return measure(cluster, options, "SIGKILL", disturb)
 
 
+def hang(cluster: Cluster, options: argparse.Namespace) -> Figures:
+    """A stopped process keeps its connections open, so only their own timeouts move the clients to the new leaders."""
+
+    def disturb(node: Broker, running: list[Clients]) -> None:
+        node.process.send_signal(signal.SIGSTOP)
+        wait_until_flowing(cluster, running)
+
+        # The operator resets the machine.
+        node.process.kill()
+        node.process.wait()
+        node.spawn()
+        node.wait_until_ready()
+
+    return measure(cluster, options, "SIGSTOP", disturb)
+
+
 def restart(cluster: Cluster, options: argparse.Namespace) -> Figures:
     return measure(cluster, options, "restart", lambda node, _: cluster.restart(node))
 
 
 def main() -> None:
     kinds = {"corelog": CorelogNode, "kafka": KafkaNode}
-    parts = {"kill": kill, "restart": restart}
+    parts = {"kill": kill, "hang": hang, "restart": restart}
     parser = argparse.ArgumentParser(description=__doc__)
     for required in ["--build", "--binary", "--jars"]:
         parser.add_argument(required, required=True)
     parser.add_argument("--port", type=int, default=25700, help="and the thirty after it")
     parser.add_argument("--only", nargs="*", choices=kinds, default=list(kinds))
     parser.add_argument("--parts", nargs="*", choices=parts, default=list(parts))
-    parser.add_argument("--events", type=int, default=EVENTS, help="kills, and restarts")
+    parser.add_argument("--events", type=int, default=EVENTS, help="of each part")
     parser.add_argument("--java", nargs="*", default=[], metavar="KEY=VALUE", help="settings of Java's clients")
     parser.add_argument("--java-log", default="warn", help="the level of their log")
     parser.add_argument("--librdkafka", nargs="*", default=[], metavar="KEY=VALUE", help="such as debug=broker,topic")
