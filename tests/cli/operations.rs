@@ -106,6 +106,8 @@ fn invalid_operations_name_the_remedy() {
         ("config set log.roll.hours 3", 1, "log.roll.ms instead"),
         ("config set cores 3", 2, "restart the node"),
         ("config set log.level debug", 2, "cluster log-level"),
+        ("config set log.retention.ms 7 --dry", 0, "keep 7 ms"),
+        ("config unset log.retention.ms --dry", 0, "may be less"),
         ("config list --node 9", 1, "no node 9"),
         ("cordon 9", 1, "no node 9"),
         ("partitions move t -p 0", 2, "0:1,2,3"),
@@ -212,7 +214,11 @@ fn nodes_are_cordoned_and_leaders_elected_also_while_a_node_is_down() {
     cluster("partitions move t -p 0:1", 0, "");
     cli.until_replicas(&[1]);
     until_it_may_stop(&address, "3");
-    cluster("partitions move t -p 0:1,3 --force", 0, "");
+    cluster(
+        "partitions move t -p 0:1,3 --force",
+        0,
+        "survives no failure",
+    );
     cli.until_replicas(&[1, 3]);
     assert_eq!(run(&address, &words("produce t"), "kept\n").0, 0);
 
@@ -225,6 +231,11 @@ fn nodes_are_cordoned_and_leaders_elected_also_while_a_node_is_down() {
 
     cluster("partitions elect t --unclean --dry", 0, "Would force");
     cluster("recover", 0, "--lost 3");
-    cluster("partitions elect t --unclean", 0, "Forced a leader");
+    cluster("partitions elect t --unclean", 1, "pass --lost 3");
+    cluster(
+        "partitions elect t --unclean --lost 3",
+        0,
+        "new records start at offset",
+    );
     cli.until("consume t -n 1", 0, "kept");
 }

@@ -6,16 +6,15 @@ use clap::Args;
 use corelog_base::OffsetNumbering;
 use corelog_client::{
     Client, OfflinePartitionReport, PartitionMetadata, RecoveryProspect, TopicPartition,
-    UncleanElectionStatus,
 };
 use serde_json::json;
 
 use super::partition_report::PartitionReport;
 use super::partition_selection::PartitionSelectionArgs;
-use super::recover::print_restore_advice;
+use super::recover::{print_restore_advice, recover_partition, validate_lost_nodes};
 use crate::connection::flags::CommonArgs;
 use crate::output::error::CommandError;
-use crate::topic::command::is_corelog;
+use crate::topic::command::reports_corelog_version;
 
 /// Make the first replica of each partition its leader, if that replica is in sync. corelog also
 /// does this by itself, and this command ends the wait.
@@ -27,6 +26,9 @@ pub(super) struct ElectArgs {
     /// replicas have are lost. Run 'corelog cluster recover' first, which shows what remains.
     #[arg(long, requires = "topics")]
     unclean: bool,
+    /// The nodes whose records may be given up, as for 'corelog cluster recover'.
+    #[arg(long, value_name = "NODE", value_delimiter = ',', requires = "unclean")]
+    lost: Vec<i32>,
     /// Only show which partitions would get another leader.
     #[arg(long, alias = "dry-run")]
     dry: bool,
@@ -103,34 +105,41 @@ impl ElectArgs {
         partitions: &Partitions,
     ) -> Result<PartitionReport, CommandError> {
         // Only corelog reports what remains of an offline partition.
-        let offline = if is_corelog(client).await {
+        let has_reports = reports_corelog_version(client).await?;
+        let offline = if has_reports {
             client.offline_partitions().await?
         } else {
             Vec::new()
         };
 
         let verb = if self.dry { "Would force" } else { "Forced" };
-        let mut report = PartitionReport::new("each partition has a leader already\n");
+        let mut report = PartitionReport::new("no selected partition is offline\n");
         let mut recovered = Vec::new();
         for (partition, metadata) in partitions {
             let remains = offline
                 .iter()
                 .find(|offline| offline.partition == *partition);
-            if remains.is_none() && metadata.leader.is_some() {
+            if remains.is_none() && (has_reports || metadata.leader.is_some()) {
                 continue;
             }
 
             let outcome = if self.dry {
                 remains.map_or(Ok(()), check_can_force)
             } else {
-                force_leader(client, partition).await
+                self.force_leader(client, partition, remains, &offline)
+                    .await
             };
             if outcome.is_ok() && !self.dry {
                 recovered.extend(remains);
             }
 
             let left = remains.map(|remains| &remains.description);
-            let suffix = left.map_or(String::new(), |left| format!(": {left}"));
+            let continues_at = remains.and_then(|remains| Some(remains.continues_at?.0));
+            let mut suffix = left.map_or(String::new(), |left| format!(": {left}"));
+            if let Some(offset) = continues_at {
+                suffix += &format!("; new records start at offset {offset}");
+            }
+
             let outcome = outcome
                 .map(|()| format!("{verb} a leader for {partition}{suffix}"))
                 .map_err(|failure| {
@@ -139,11 +148,41 @@ impl ElectArgs {
                         "'corelog cluster recover' shows what the partition needs.",
                     )
                 });
-            report.add(partition, outcome, json!({"left": left}));
+            report.add(
+                partition,
+                outcome,
+                json!({"left": left, "continues_at": continues_at}),
+            );
         }
 
         print_restore_advice(client, &recovered).await;
         Ok(report)
+    }
+
+    /// Forces a leader for one partition. If the cluster reports what `remains` of it, this gives
+    /// up only the nodes that `--lost` names.
+    async fn force_leader(
+        &self,
+        client: &Client,
+        partition: &TopicPartition,
+        remains: Option<&OfflinePartitionReport>,
+        offline: &[OfflinePartitionReport],
+    ) -> Result<(), CommandError> {
+        let Some(remains) = remains else {
+            // Only corelog has a status other than `Done`.
+            let _ = client
+                .elect_unclean(partition, OffsetNumbering::Jump)
+                .await?;
+            return Ok(());
+        };
+
+        check_can_force(remains)?;
+        let health = client.health().await?;
+        validate_lost_nodes(&self.lost, &health, offline).map_err(CommandError::refused)?;
+
+        recover_partition(client, remains, &self.lost, OffsetNumbering::Jump)
+            .await
+            .map_err(CommandError::refused)
     }
 }
 
@@ -152,19 +191,6 @@ fn check_can_force(offline: &OfflinePartitionReport) -> Result<(), CommandError>
     match offline.prospect {
         RecoveryProspect::NeedsNodes | RecoveryProspect::LoadingLog => Ok(()),
         _ => Err(CommandError::refused(&offline.description)),
-    }
-}
-
-/// Requests an unclean election until the chosen replica has read its log. The broker delays each
-/// response while it reads.
-async fn force_leader(client: &Client, partition: &TopicPartition) -> Result<(), CommandError> {
-    loop {
-        let status = client
-            .elect_unclean(partition, OffsetNumbering::Jump)
-            .await?;
-        if status == UncleanElectionStatus::Done {
-            return Ok(());
-        }
     }
 }
 

@@ -12,6 +12,7 @@ use super::partition_report::PartitionReport;
 use crate::connection::flags::CommonArgs;
 use crate::connection::metadata::fetch_topics;
 use crate::output::error::CommandError;
+use crate::output::print::print_stderr;
 use crate::output::terminal::{escape_line, pluralize};
 use crate::values::names::parse_list_item;
 use crate::values::nodes::{find_node, format_node_ids, node_ids_to_json};
@@ -155,6 +156,13 @@ impl MovePartitionsArgs {
                     after.len()
                 )));
             }
+            if before.len() != after.len() && after.len() < 3 {
+                print_stderr(&format!(
+                    "corelog: warning: on corelog, {partition} survives no failure with {}",
+                    pluralize(after.len(), "replica")
+                ));
+            }
+
             moves.push(PlannedMove {
                 partition,
                 before,

@@ -103,6 +103,12 @@ impl RecoverArgs {
             .filter(|report| report.prospect != RecoveryProspect::CanElect);
         let to_recover: Vec<&OfflinePartitionReport> = to_recover.collect();
 
+        let numbering = if self.keep_offsets {
+            OffsetNumbering::Keep
+        } else {
+            OffsetNumbering::Jump
+        };
+
         let mut failed = Vec::new();
         for report in &to_recover {
             // Recovery can take long. Check again, so that a node that went down meanwhile is not
@@ -111,7 +117,11 @@ impl RecoverArgs {
                 failed.push(reason);
                 break;
             }
-            failed.extend(self.recover_partition(client, report).await.err());
+            failed.extend(
+                recover_partition(client, report, &self.lost, numbering)
+                    .await
+                    .err(),
+            );
         }
 
         print_restore_advice(client, &to_recover).await;
@@ -131,43 +141,38 @@ impl RecoverArgs {
             )
         }
     }
+}
 
-    /// Requests an unclean election, or an empty start if no replica is left, until the partition
-    /// has a leader.
-    async fn recover_partition(
-        &self,
-        client: &Client,
-        report: &OfflinePartitionReport,
-    ) -> Result<(), String> {
-        let partition = &report.partition;
-        let numbering = if self.keep_offsets {
-            OffsetNumbering::Keep
-        } else {
-            OffsetNumbering::Jump
+/// Requests an unclean election, or an empty start if no replica is left, until the partition
+/// has a leader. Gives up only the records of the `lost` nodes.
+pub(super) async fn recover_partition(
+    client: &Client,
+    report: &OfflinePartitionReport,
+    lost: &[i32],
+    numbering: OffsetNumbering,
+) -> Result<(), String> {
+    let partition = &report.partition;
+    let mut report = report.clone();
+    loop {
+        check_losses_accepted(lost, &report)?;
+
+        let election = match report.prospect {
+            RecoveryProspect::NoReplica => {
+                client.restart_partition_empty(partition, numbering).await
+            }
+            _ => client.elect_unclean(partition, numbering).await,
         };
+        if election.map_err(|error| error.to_string())? == UncleanElectionStatus::Done {
+            return Ok(());
+        }
 
-        let mut report = report.clone();
-        loop {
-            check_losses_accepted(&self.lost, &report)?;
-
-            let election = match report.prospect {
-                RecoveryProspect::NoReplica => {
-                    client.restart_partition_empty(partition, numbering).await
-                }
-                _ => client.elect_unclean(partition, numbering).await,
-            };
-            if election.map_err(|error| error.to_string())? == UncleanElectionStatus::Done {
-                return Ok(());
-            }
-
-            // The chosen replica is still reading its log, and may turn out to be corrupt. The next
-            // request chooses again, so check again what it would give up.
-            let offline = client.offline_partitions().await;
-            let mut offline = offline.map_err(|error| error.to_string())?.into_iter();
-            match offline.find(|current| current.partition == *partition) {
-                Some(current) => report = current,
-                None => return Ok(()),
-            }
+        // The chosen replica is still reading its log, and may turn out to be corrupt. The next
+        // request chooses again, so check again what it would give up.
+        let offline = client.offline_partitions().await;
+        let mut offline = offline.map_err(|error| error.to_string())?.into_iter();
+        match offline.find(|current| current.partition == *partition) {
+            Some(current) => report = current,
+            None => return Ok(()),
         }
     }
 }
@@ -236,7 +241,7 @@ fn format_node_ids(nodes: impl IntoIterator<Item = i32>) -> String {
 
 /// Checks `--lost`, so that no records are given up by mistake. It must name every unreachable
 /// node, and otherwise only nodes whose replica an offline partition has lost.
-fn validate_lost_nodes(
+pub(super) fn validate_lost_nodes(
     lost: &[i32],
     health: &ClusterHealth,
     offline: &[OfflinePartitionReport],

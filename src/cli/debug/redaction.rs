@@ -21,13 +21,13 @@ static SECRET_TEXTS: LazyLock<[Regex; 7]> = LazyLock::new(|| {
         // The lines of PEM text whose start was cut off.
         r"(?m)(^| )[a-z0-9+/]{64}(?:\r?\n[a-z0-9+/=]+)*\r?$",
         // An assignment or a flag. The value may have blanks, so the rest of the line goes.
-        &format!(r#"((?:{SECRET_WORDS})[a-z0-9_.-]*(?:\\?"? ?=|\\?":)|(?:password|secret|authorization): |--(?:{SECRET_WORDS}) ).+"#),
+        &format!(r#"((?:{SECRET_WORDS})[a-z0-9_.-]*\\?["']?[ \t]*[=:]|authorization: |--[a-z-]*(?:{SECRET_WORDS})[a-z-]* ).+"#),
         // A join token, and a JSON web token.
         r"()(?:corelog1\.[a-z0-9_.-]{40,}|eyJ[a-z0-9_-]+\.[a-z0-9_-]+\.[a-z0-9_-]*)",
         // The credentials of an HTTP request.
         r"(\bbearer )[a-z0-9_.+/=-]{16,}",
         // The user and password in a URL.
-        r"(://)[^/\s]*@",
+        r"(://)\S*@",
         // The query of a URL.
         r"(https?://[^?\s]*\?)\S+",
     ]
@@ -66,5 +66,25 @@ pub(super) fn redact_json(value: &mut Value) {
             fields.values_mut().for_each(redact_json);
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_hidden_in_each_common_notation() {
+        for line in [
+            "token: hunter2",
+            "secret_access_key: hunter2",
+            "aws_secret_access_key   = hunter2",
+            "{'password': 'hunter2'}",
+            r#"{"password" : "hunter2"}"#,
+            "run --secret-key hunter2",
+            "https://user:a/hunter2@host",
+        ] {
+            assert!(!redact_text(line).contains("hunter2"), "{line}");
+        }
     }
 }

@@ -157,6 +157,10 @@ impl ChangeSettingsArgs {
                 _ => None,
             };
 
+            if matches!(key, "log.retention.ms" | "log.retention.bytes") {
+                warn_of_retention_change(key, value);
+            }
+
             let line = match value {
                 Some(value) if self.dry => format!("Could set {key}={value} for {owner}"),
                 Some(value) => format!("Set {key}={value} for {owner}"),
@@ -172,4 +176,21 @@ impl ChangeSettingsArgs {
         }
         print(&text)
     }
+}
+
+/// Says in words what a default retention becomes, because a forgotten unit deletes records.
+/// `value` is `None` if the setting is removed.
+fn warn_of_retention_change(key: &str, value: Option<&str>) {
+    let retention = match value {
+        Some("-1") => return,
+        Some(value) if value.parse::<u64>().is_ok() => {
+            format!("{value} {}", key.trim_start_matches("log.retention."))
+        }
+        Some(value) => value.to_owned(),
+        None => "what the nodes' files or the default say, which may be less".to_owned(),
+    };
+    print_stderr(&format!(
+        "corelog: note: with this change, topics without their own retention keep {}",
+        escape_line(&retention)
+    ));
 }

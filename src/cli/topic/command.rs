@@ -371,14 +371,20 @@ async fn warn_of_two_replicas(client: &Client, topic: &str) {
 
 /// Returns whether the cluster reports the feature `corelog.version`. False after any error.
 pub(crate) async fn is_corelog(client: &Client) -> bool {
-    let metadata = client.metadata(TopicFilter::None).await;
-    let Some(node) = metadata.ok().and_then(|metadata| metadata.controller) else {
-        return false;
+    matches!(reports_corelog_version(client).await, Ok(true))
+}
+
+/// Returns whether the cluster reports the feature `corelog.version`, and fails if that is unknown.
+pub(crate) async fn reports_corelog_version(client: &Client) -> Result<bool, CommandError> {
+    let metadata = client.metadata(TopicFilter::None).await?;
+    let Some(node) = metadata.controller else {
+        return Err(CommandError::refused(
+            "the cluster has no controller: see 'corelog cluster health'",
+        ));
     };
-    matches!(
-        client.describe_feature(node, "corelog.version").await,
-        Ok(Some(_))
-    )
+
+    let version = client.describe_feature(node, "corelog.version").await?;
+    Ok(version.is_some())
 }
 
 impl ListTopicsArgs {
