@@ -129,6 +129,11 @@ fn comparable_conditions(suite: &SuiteResult) -> Vec<(&str, String)> {
         conditions.push(("cores per node", format!("{:?}", suite.cluster.cores)));
     }
 
+    // The guarantees above cover the two settings for flushes.
+    let mut topic_configs = suite.topic_configs.clone();
+    topic_configs.retain(|key, _| key != "durability" && key != "flush.messages");
+    conditions.push(("--topic-config", format!("{topic_configs:?}")));
+
     if let Some(catch_up) = suite.catch_up() {
         let deleted = match catch_up.retention_deleted_records {
             None => NOT_REPORTED,

@@ -33,7 +33,11 @@ const CHART_NOTE: &str = "<p>Only rates that were held are drawn. At a hollow po
 const LOAD_NOTE: &str = "<p>max-rate and keys are closed loops: they measure a rate, and their \
     latencies leave queueing out. In catch-up, a consumer reads a backlog again and again, while \
     producers write to a topic with a short retention. The backlog may be in the page cache. Each \
-    figure is from one run, so repeat the suite before you trust a small difference.</p>\n";
+    figure is from one run, so repeat the suite before you trust a small difference.</p>\n\
+    <p>With acks=all, corelog waits for a majority, and Apache Kafka for every in-sync replica. \
+    Each request has one partition, and keys sends each record alone, where Java's producer would \
+    batch them. Both favour corelog. openmessaging has that benchmark's shape, not its client. The \
+    generator uses no idempotence, consumer groups or fetch sessions.</p>\n";
 
 /// Writes the report and the chart of `suites` to `out`. `paired` replaces their own tables.
 pub(super) fn write(

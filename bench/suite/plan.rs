@@ -94,6 +94,11 @@ impl SuitePlan {
             format!("It creates and deletes the topics {}*.", self.topic_prefix),
         ];
 
+        if self.cluster.is_corelog {
+            lines.push(
+                "Besides, each core's journal may grow to its limit, by default 1 GiB.".to_owned(),
+            );
+        }
         if self.delete_delay() > STEP_OVERHEAD {
             lines.push(format!(
                 "Whenever it needs disk space back, it waits {} for {DELETE_DELAY_SETTING}.",

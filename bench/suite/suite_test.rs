@@ -139,6 +139,12 @@ fn durability_is_compared_by_its_meaning() {
     };
 
     let flushed = with("topic durability", "disk");
+    let mut compressed = with("topic flush.messages", "1");
+    compressed
+        .topic_configs
+        .insert("compression.type".into(), "gzip".into());
+    assert_eq!(warnings(&flushed, &compressed).len(), 1);
+
     assert_eq!(
         warnings(&flushed, &with("topic flush.messages", "1")),
         [""; 0]
