@@ -24,7 +24,7 @@ pub struct ClusterDescription {
 }
 
 /// The p99 of each phase of a produce request, as corelog's slowest node timed it. It covers the
-/// requests of all clients in the last [`Self::WINDOW_SECONDS`] of a run.
+/// requests of all clients in the last `WINDOW_SECONDS` of a run.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct BrokerPhases {
     pub node: i32,
