@@ -128,6 +128,13 @@ impl ConsumeArgs {
     /// Connects and prints records. If offline partitions were skipped, fails after reading the
     /// others.
     async fn consume(self) -> Result<(), CommandError> {
+        // The name would be printed instead of each record, and a group would commit those records.
+        if !self.common.is_json() && self.f.is_unknown_name() {
+            return Err(CommandError::usage(
+                "-f: give json, or a format with a field, such as '%v\\n'",
+            ));
+        }
+
         let client = self.common.connect_with(ClientOptions::default()).await?;
         if self.group.is_some() {
             return self.consume_in_group(client).await;

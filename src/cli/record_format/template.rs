@@ -69,8 +69,23 @@ const RPK_MODIFIERS: [&str; 14] = [
     "unpack",
 ];
 
-/// Parses `json` or a template. Refuses the name of any other format, such as `csv`. As a template,
-/// it would be printed instead of each record, and a group would commit those records.
+impl RecordFormat {
+    /// Returns whether this looks like the name of another format, such as `csv`. One mark or one
+    /// line per record doesn't, because that is a way to count records.
+    pub(crate) fn is_unknown_name(&self) -> bool {
+        let Self::Template(RecordTemplate(parts)) = self else {
+            return false;
+        };
+        let [TemplatePart::Text(text)] = &parts[..] else {
+            return false;
+        };
+
+        let text = String::from_utf8_lossy(text);
+        !text.contains(char::is_control) && text.matches(char::is_alphabetic).count() > 1
+    }
+}
+
+/// Parses `json` or a template.
 pub(crate) fn parse_record_format(text: &str) -> Result<RecordFormat, String> {
     if text
         .trim_end_matches("\\n")
@@ -80,12 +95,6 @@ pub(crate) fn parse_record_format(text: &str) -> Result<RecordFormat, String> {
         return Ok(RecordFormat::Json);
     }
 
-    // One mark or one line per record is a way to count records.
-    let is_name =
-        !text.contains(['%', '\\', '\n']) && text.matches(char::is_alphabetic).count() > 1;
-    if is_name {
-        return Err("give json, or a format with a field, such as '%v\\n'".to_owned());
-    }
     parse_template(text).map(RecordFormat::Template)
 }
 
