@@ -186,10 +186,6 @@ class Cluster:
     def written_bytes(self):
         return sum(node.written_bytes() for node in self.nodes)
 
-    def read_bytes(self):
-        """From the disk. Reads from the page cache don't count."""
-        return sum(node.io_counter("read_bytes") for node in self.nodes)
-
     def unsettled_bytes(self):
         return sum(node.unsettled_bytes() for node in self.nodes)
 

@@ -41,7 +41,6 @@ class Sample(NamedTuple):
     seconds: float
     units: int
     cpu_seconds: float
-    read_bytes: int
 
 
 def listeners(port: int) -> str:
@@ -205,11 +204,11 @@ def let_run(cluster: Cluster, options: Namespace, seconds: float) -> None:
 
 def take_sample(clients: JavaClients, cluster: Cluster) -> Sample:
     units = clients.request("count")
-    return Sample(time.monotonic(), units, cluster.cpu_seconds(), cluster.read_bytes())
+    return Sample(time.monotonic(), units, cluster.cpu_seconds())
 
 
 def figures_between(before: Sample, after: Sample) -> dict[str, float]:
-    """Returns the units per second, and the broker's CPU time in µs and bytes read from disk per unit."""
+    """Returns the units per second, and the broker's CPU time in µs per unit."""
     units = after.units - before.units
     if not units:
         raise LoadFailed("the clients made no progress")
@@ -217,7 +216,6 @@ def figures_between(before: Sample, after: Sample) -> dict[str, float]:
     return {
         "rate": units / (after.seconds - before.seconds),
         "cpu": (after.cpu_seconds - before.cpu_seconds) * 1e6 / units,
-        "read": (after.read_bytes - before.read_bytes) / units,
     }
 
 

@@ -22,7 +22,7 @@ for line in sys.stdin:
 
 
 def one_round(load, rate, cpu):
-    return [("corelog", load, {"rate": rate, "cpu": cpu, "read": 5}), (report.KAFKA, load, {"rate": 100, "cpu": 10, "read": 0})]
+    return [("corelog", load, {"rate": rate, "cpu": cpu}), (report.KAFKA, load, {"rate": 100, "cpu": 10})]
 
 
 class Runs(unittest.TestCase):
@@ -37,12 +37,12 @@ class Runs(unittest.TestCase):
         self.assertCountEqual(re.findall(r'"(.*?)"', " ".join(cases)), LOADS)
 
     def test_costs_are_per_unit_between_two_samples(self):
-        figures = everyday.figures_between(Sample(10, 500, 3, 100), Sample(12, 1500, 3.5, 4100))
-        self.assertEqual(figures, {"rate": 500, "cpu": 500, "read": 4})
+        figures = everyday.figures_between(Sample(10, 500, 3), Sample(12, 1500, 3.5))
+        self.assertEqual(figures, {"rate": 500, "cpu": 500})
 
     def test_a_run_without_progress_fails(self):
         with self.assertRaises(LoadFailed):
-            everyday.figures_between(Sample(10, 500, 3, 0), Sample(12, 500, 4, 0))
+            everyday.figures_between(Sample(10, 500, 3), Sample(12, 500, 4))
 
     def test_an_error_after_the_last_sample_fails_the_run(self):
         clients = self.fake_clients("fail at stop")
@@ -62,19 +62,16 @@ class Table(unittest.TestCase):
     def check(self, runs, row):
         self.assertEqual(report.tables("everyday", runs).splitlines()[2], row)
 
-    def test_a_miss_is_bold(self):
-        self.check(one_round("replay", 100, 7), "| replay | record | 100 | 7 | 5 | 1 | 0.7 |")
-        self.check(one_round("replay", 99, 8), "| replay | record | 99 | 8 | 5 | **0.99** | **0.8** |")
-
-    def test_the_aim_for_the_rate_depends_on_the_load(self):
-        self.check(one_round("commit-one", 30, 8), "| commit-one | commit | 30 | 8 | 5 | 0.3 | **0.8** |")
-        self.check(one_round("share", 99, 5), "| share | record | 99 | 5 | 5 | 0.99 | 0.5 |")
+    def test_a_loss_is_bold_and_a_tie_is_not(self):
+        self.check(one_round("replay", 99, 10.1), "| replay | record | 99 | 10.1 | 0.99 | 1.01 |")
+        self.check(one_round("commit-one", 30, 8), "| commit-one | commit | 30 | 8 | **0.3** | 0.8 |")
+        self.check(one_round("replay", 120, 11), "| replay | record | 120 | 11 | 1.2 | **1.1** |")
 
     def test_one_failed_round_hides_the_figures_of_the_others(self):
         runs = one_round("replay", 100, 7) * 2
-        self.check([*runs, ("corelog", "replay", {"failed": 1})], "| replay | record |" + " **failed** |" * 5)
-        self.check([*runs, (report.KAFKA, "replay", {"failed": 1})], "| replay | record | 100 | 7 | 5 |" + " **failed** |" * 2)
+        self.check([*runs, ("corelog", "replay", {"failed": 1})], "| replay | record |" + " **failed** |" * 4)
+        self.check([*runs, (report.KAFKA, "replay", {"failed": 1})], "| replay | record | 100 | 7 |" + " **failed** |" * 2)
 
-    def test_an_older_binary_has_ratios_without_aims(self):
+    def test_an_older_binary_has_ratios_too(self):
         runs = [one_round("replay", 50, 9)[0], ("before", "replay", {"rate": 100, "cpu": 10})]
-        self.check(runs, "| replay | record | 50 | 9 | 5 | 0.5 | 0.9 |")
+        self.check(runs, "| replay | record | 50 | 9 | **0.5** | 0.9 |")

@@ -1,8 +1,7 @@
-"""Latency against load in an open loop, and beside the disk's background work. These are parts of the yardstick."""
+"""Latency in an open loop, alone and beside the disk's background work. This is the yardstick's part `beside`."""
 
 import contextlib
 import os
-import random
 import sys
 import time
 from argparse import Namespace
@@ -20,8 +19,6 @@ Figures = dict[str, float]
 
 PARTITIONS = 16
 OPEN_LOOP = ["--mode", "produce", "--partitions", str(PARTITIONS), "--batch", "16", "--connections", "4"]
-# By then corelog has settled each partition, and its backlog is level.
-LEVEL_AFTER_MEGABYTES = PARTITIONS * 6
 STEAL_PERCENT_MAX = 1
 REPEATS_MAX = 5
 # A broker that acknowledges less of the offered rate doesn't hold it.
@@ -57,21 +54,6 @@ def open_loop(cluster: Cluster, options: Namespace, topic: str, megabytes: int, 
     if errors(result) or result["rate_per_s"] < HELD_SHARE_MIN * rate:
         return figures
     return figures | {"p50": load.quantile_ms(0.5), "p99": load.p99_ms()}
-
-
-def on_new_topic(cluster: Cluster, options: Namespace, settings: list[str], megabytes: int) -> Figures:
-    with temporary_topic(cluster, PARTITIONS, 1, *settings) as topic:
-        return open_loop(cluster, options, topic, megabytes, max(2, LEVEL_AFTER_MEGABYTES / megabytes))
-
-
-def against_load(brokers: dict[str, Callable[[int], Figures]], options: Namespace) -> Iterator[Run]:
-    """The brokers take turns at each rate, until none holds it."""
-    for _ in range(options.rounds):
-        holding = list(brokers)
-        for megabytes in sorted(options.rates):
-            figures = {name: quietly(partial(brokers[name], megabytes)) for name in random.sample(holding, len(holding))}
-            yield from ((name, f"{megabytes} MB/s", figures[name]) for name in holding)
-            holding = [name for name in holding if "p99" in figures[name]]
 
 
 def fill(cluster: Cluster, options: Namespace, topic: str) -> None:

@@ -38,13 +38,11 @@ Turns = dict[str, Callable[[], dict[str, float]]]
 
 ONE_NODE = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "1:1:50:16", "1:1:1:1"]
 THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
-# In MB/s. A broker gets no higher one after the first that it doesn't hold.
-RATES = [30, 60, 100, 150, 200, 300, 450, 700, 1000, 1500, 2000, 3000]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
 # The length of a run without --seconds. The part `everyday` has five times as many loads as any other.
 SECONDS = 30
 EVERYDAY_SECONDS = 6
-SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"], "rates": [30, 100, 200]}
+SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
 
 
 def arguments_of(load: str) -> tuple[int, list[str]]:
@@ -127,20 +125,6 @@ def one(options: Namespace) -> Runs:
             yield from shuffled(load, turns)
 
 
-def latency_against_load(options: Namespace) -> Runs:
-    with contextlib.ExitStack() as stack:
-        clusters = start_corelogs(stack, options, 1)
-        brokers: dict[str, Callable[[int], dict[str, float]]] = {
-            f"{name}, flushed": partial(latency.on_new_topic, cluster, options, []) for name, cluster in clusters.items()
-        }
-        if not options.alone:
-            kafka = stack.enter_context(Cluster(KafkaNode, options, [2]))
-            compile_java(kafka, options)
-            brokers[yardstick_report.KAFKA] = partial(latency.on_new_topic, kafka, options, [])
-            brokers[yardstick_report.FLUSHED_KAFKA] = partial(latency.on_new_topic, kafka, options, ["flush.messages=1"])
-        yield from latency.against_load(brokers, options)
-
-
 def everyday_with_java(options: Namespace) -> Runs:
     options = everyday.with_certificate(options)
     loads = options.everyday_loads
@@ -214,7 +198,7 @@ def repair(options: Namespace) -> Runs:
 
 
 def counts(options: Namespace) -> Runs:
-    cases = [("one node", 1, 1, "single"), ("three nodes", NODES, 1, "single"), ("one core", 1, 1, "spread"), ("16 cores", 1, 16, "spread")]
+    cases = [("one node", 1, 1, "single"), ("three nodes", NODES, 1, "single"), ("one core", 1, 1, "spread"), ("32 cores", 1, 32, "spread")]
     for name, nodes, core_count, load in [*cases, ("one node and a consumer", 1, 1, instructions.CONSUMED)]:
         own = Namespace(**{**vars(options), "loads": [load], "seconds": min(options.seconds, 5)})
         counted = instructions.per_record(own, nodes, core_count)[load]
@@ -222,7 +206,7 @@ def counts(options: Namespace) -> Runs:
 
 
 PARTS = {
-    "latency": latency_against_load, "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
+    "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
     "counts": counts, "cores": cores.spread, "everyday": everyday_with_java,
 }
 
@@ -230,7 +214,7 @@ PARTS = {
 def parse() -> Namespace:
     parser = parser_of(__doc__, 3, None, 25400, "sixty")
     parser.add_argument("--jars", required=True)
-    parser.add_argument("--short", action="store_true", help="one round of 2 s: `one` or `latency` in two minutes; Apache Kafka is not warm by then")
+    parser.add_argument("--short", action="store_true", help="one round of 2 s: `one` in two minutes; Apache Kafka is not warm by then")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
     parser.add_argument(
@@ -238,16 +222,15 @@ def parse() -> Namespace:
         help="of the part `everyday`: %(choices)s",
     )
     parser.add_argument("--old-records", type=int, default=1_500_000, help="that the part `everyday` replays; more than corelog's caches hold")
-    parser.add_argument("--rates", nargs="+", type=int, default=RATES, metavar="MB/s", help="of the part `latency`")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
-    parser.add_argument("--before", help="an older binary, which takes turns too")
+    parser.add_argument("--before", help="an older binary, which takes turns in the parts `one`, `three` and `everyday`")
     parser.add_argument("--alone", action="store_true", help="without Apache Kafka and Redis")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of corelog's nodes")
     parser.add_argument("--cpus", type=int, choices=[1, 2], help="run brokers and clients on so many CPUs; for a host that throttles a busy guest")
     parser.add_argument("--warm-up", type=float, default=40, help="seconds of load for Java's compiler")
     parser.add_argument("--load-gigabytes", type=float, default=30, help="a run ends early once it has written so much")
     parser.add_argument("--megabytes", type=int, default=1000, help="that a new disk gets")
-    parser.add_argument("--page", help="a Markdown file whose tables and plots of the measured parts are replaced")
+    parser.add_argument("--page", nargs="+", help="Markdown files in which the tables of the measured parts are replaced")
     parser.set_defaults(rate=1000)
     if parser.parse_args().short:
         parser.set_defaults(**SHORT)
@@ -255,8 +238,8 @@ def parse() -> Namespace:
     for load in options.loads or []:
         if load.count(":") != 3 or not all(number.isdecimal() and int(number) for number in load.split(":")):
             parser.error(f"{load} is no load: give partitions:batch:connections:in-flight, such as 6:100:6:5. Names go to --everyday-loads")
-    if min(options.rates) < 1:
-        parser.error("--rates are MB/s, from 1 on")
+    if options.page and options.before:
+        parser.error("a page has the figures of one version: leave out --before or --page")
     if options.old_records < 1:
         parser.error("--old-records must be 1 or more")
     return options
@@ -266,6 +249,7 @@ def run_part(part: str, options: Namespace) -> list[yardstick_report.Run]:
     """Measures a part, and prints and writes its tables."""
     if options.seconds is None:
         options = Namespace(**{**vars(options), "seconds": EVERYDAY_SECONDS if part == "everyday" else SECONDS})
+    page = yardstick_report.page_of(options.page, part) if options.page else None
     device.wait_until_idle(options.build)
 
     runs: list[yardstick_report.Run] = []
@@ -279,8 +263,8 @@ def run_part(part: str, options: Namespace) -> list[yardstick_report.Run]:
     build = builds.build_of(options.binary)
     build_before = builds.build_of(options.before) if has_before else None
     print(f"{builds.caption(build, build_before)}\n\n{yardstick_report.tables(part, runs)}", flush=True)
-    if options.page:
-        yardstick_report.rewrite(options.page, part, runs, options.seconds, build, build_before)
+    if page:
+        yardstick_report.rewrite(page, part, runs, options.seconds, build)
     return runs
 
 

@@ -3,7 +3,6 @@
 import pathlib
 import tempfile
 import unittest
-from argparse import Namespace
 
 import builds
 import cores
@@ -11,34 +10,36 @@ import latency
 import yardstick_report as report
 
 RATES = [(100, 100), (90, 300), (400, 500)]
-RUNS = [(who, "6:100:6:5", {"rate": rate}) for pair in RATES for who, rate in zip((report.FLUSHED, report.KAFKA), pair, strict=True)]
+RUNS = [(who, "6:100:6:5", {"rate": rate}) for pair in RATES for who, rate in zip(("corelog", report.KAFKA), pair, strict=True)]
 
 
 class Report(unittest.TestCase):
-    def test_a_ratio_is_taken_within_each_round_and_a_miss_is_bold(self):
-        self.assertIn("times Apache Kafka | **0.8** | 1.1 |", report.tables("one", RUNS))
+    def test_a_ratio_is_taken_within_each_round(self):
+        self.assertEqual(report.median(RUNS, ("corelog", "6:100:6:5", "rate"), (report.KAFKA, "6:100:6:5", "rate")), 0.8)
 
     def test_only_what_stands_between_the_marks_is_replaced(self):
         with tempfile.TemporaryDirectory() as folder:
             page, mark = pathlib.Path(folder, "page.md"), "<!-- yardstick: one -->\n"
             page.write_text(mark.join(["before\n", "stale\n", "after\n"]))
-            aims = page.parent / report.AIMS_PAGE
-            aims.parent.mkdir()
-            aims.write_text(page.read_text())
-            report.rewrite(str(page), "one", [*RUNS, ("before, flushed", "6:100:6:5", {"rate": 70})], 30, "profile-guided", "release")
-            self.assertIn("Build: profile-guided.\n", page.read_text())
-            self.assertIn("Build: profile-guided. Before: release.\n", aims.read_text())
-            self.assertIn("| 6 | 100 | 6 | 5 | Apache Kafka | 300 |", page.read_text())
-            self.assertNotIn("before, flushed", page.read_text())
-            self.assertIn("| 6:100:6:5 | before, flushed | 70 |", aims.read_text())
-            self.assertIn("| **0.8** | 1.1 |", aims.read_text().split(mark)[1])
-            self.assertNotIn("| aim |", page.read_text())
+            report.rewrite(page, "one", RUNS, 30, "profile-guided")
+
             before, tables, after = page.read_text().split(mark)
             self.assertEqual((before, after), ("before\n", "after\n"))
             self.assertTrue(tables.startswith("Medians of 3 rounds of 30 s."), tables)
-            self.assertIn("300 records/s", page.with_name("one-node.svg").read_text())
-            with self.assertRaises(SystemExit):
-                report.rewrite(str(page), "three", RUNS, 30, "release")
+            self.assertIn("Build: profile-guided.\n", tables)
+            self.assertIn("| 6:100:6:5 | Apache Kafka | 300 |", tables)
+
+    def test_a_table_stands_on_exactly_one_page(self):
+        with tempfile.TemporaryDirectory() as folder:
+            first, second = (pathlib.Path(folder, name) for name in ("first.md", "second.md"))
+            first.write_text(2 * report.mark_of("three") + report.mark_of("cores"))
+            second.write_text(2 * report.mark_of("three") + 2 * report.mark_of("one"))
+            pages = [str(first), str(second)]
+
+            self.assertEqual(report.page_of(pages, "one"), second)
+            for part in ("three", "cores", "repair"):
+                with self.assertRaises(SystemExit):
+                    report.page_of(pages, part)
 
     def test_a_build_is_named_by_the_mark_in_its_binary(self):
         for mark, name in [("", "release"), ("guided_lto_off", "profile-guided"), ("guided_lto_fat", "profile-guided, with fat LTO")]:
@@ -53,16 +54,6 @@ class Latency(unittest.TestCase):
             runs = ({"steal": steal} for steal in steals)
             self.assertEqual(latency.quietly(runs.__next__), {"steal": expected})
 
-    def test_the_line_of_a_broker_ends_at_the_highest_rate_that_it_holds(self):
-        def holding(most):
-            return lambda megabytes: {"steal": 0} | ({"p99": megabytes / 20} if megabytes <= most else {})
-
-        brokers = {report.FLUSHED: holding(200), report.KAFKA: holding(30)}
-        runs = list(latency.against_load(brokers, Namespace(rounds=1, rates=[30, 100, 200, 400, 800])))
-        self.assertEqual([load for who, load, _ in runs if who == report.KAFKA], ["30 MB/s", "100 MB/s"])
-        plot = report.latency_plot(runs)
-        self.assertEqual([plot.count(f'r="3" fill="{report.LINE_COLOURS[who]}"') for who in brokers], [3, 1])
-
 
 class Cores(unittest.TestCase):
     def test_only_the_threads_of_cores_count(self):
@@ -75,3 +66,8 @@ class Cores(unittest.TestCase):
             after = cores.core_seconds(pathlib.Path(folder))
         self.assertEqual(after, {"core-0": 4, "core-1": 2})
         self.assertEqual(cores.busiest_times_mean({"core-0": 1, "core-1": 1}, after), 1.5)
+
+    def test_costs_are_per_record_between_two_samples(self):
+        before = cores.Sample(100, 10, 5, {"core-0": 1, "core-1": 1})
+        after = cores.Sample(1100, 2010, 505, {"core-0": 4, "core-1": 2})
+        self.assertEqual(cores.figures_between(before, after), {"cpu": 4000, "messages": 2, "flushes": 0.5, "busiest": 1.5})
