@@ -54,12 +54,14 @@ pub(super) struct NativeContext {
 
 /// The longest time that a subscription goes without sending a frame.
 const KEEPALIVE_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// The shortest keepalive interval. An idle timeout of 0 would send empty frames without a pause.
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// Returns the keepalive interval of subscriptions: half of the idle timeout, and at most
-/// [`KEEPALIVE_INTERVAL_MAX`].
+/// Returns the keepalive interval of subscriptions: half of the idle timeout, from
+/// [`KEEPALIVE_INTERVAL_MIN`] to [`KEEPALIVE_INTERVAL_MAX`].
 pub(super) fn keepalive_interval(idle_max: Option<Duration>) -> Duration {
     idle_max.map_or(KEEPALIVE_INTERVAL_MAX, |idle| {
-        (idle / 2).min(KEEPALIVE_INTERVAL_MAX)
+        (idle / 2).clamp(KEEPALIVE_INTERVAL_MIN, KEEPALIVE_INTERVAL_MAX)
     })
 }
 
@@ -68,5 +70,18 @@ impl NativeContext {
     pub(super) fn count_outcome(&self, message: &impl Outbound) {
         let (api, code) = message.api_and_error();
         self.meter.count_error(ApiId::native(api.number()), code);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_keepalive_interval_is_half_of_the_idle_timeout_within_bounds() {
+        for (idle_ms, expected_ms) in [(0, 10), (1_000, 500), (600_000, 30_000)] {
+            let interval = keepalive_interval(Some(Duration::from_millis(idle_ms)));
+            assert_eq!(interval, Duration::from_millis(expected_ms));
+        }
     }
 }
