@@ -39,6 +39,11 @@ fn each_preview_names_what_goes_from_the_bucket() {
     stderr_of("topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1");
     assert_eq!(broker.run(&["produce", "t"], &"a\n".repeat(10)).0, 0);
 
+    // New records count as pending at once.
+    let status = partition();
+    let bytes_of = |place: &str| status[place].as_u64().unwrap();
+    assert!(bytes_of("pending_bytes") + bytes_of("remote_bytes") > 0);
+
     let deadline = Instant::now() + Duration::from_secs(60);
     while partition()["local_start_offset"] != 9 {
         assert!(Instant::now() < deadline, "{}", partition());

@@ -14,9 +14,8 @@ const LOSSES_MAX: usize = 64;
 /// refreshes it every few seconds.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct TierProgress {
-    /// An estimate of the local bytes above the committed uploaded end.
-    pub(crate) waiting_bytes: u64,
-    /// How long the oldest of these records has waited. Zero if there is none.
+    /// How long the oldest record above the committed uploaded end has waited. Zero if there is
+    /// none.
     pub(crate) waiting_for: Duration,
     /// The reason why records that are due aren't uploaded, and since when it has applied.
     pub(crate) obstacle: Option<(UploadObstacle, Monotonic)>,

@@ -483,20 +483,19 @@ impl UploadingLeader<'_, '_> {
     }
 
     fn refresh_progress(&mut self) {
-        let (waiting_bytes, waiting_for) = self.measure_backlog();
+        let waiting_for = self.backlog_age();
         let obstacle = self.find_obstacle();
 
         let progress = self.replica.tiering.progress.get_or_insert_default();
-        progress.waiting_bytes = waiting_bytes;
         progress.waiting_for = waiting_for;
         progress.set_obstacle(obstacle, self.now);
     }
 
-    /// Returns the size of the waiting records, and the age of the oldest.
-    fn measure_backlog(&self) -> (u64, Duration) {
+    /// Returns the age of the oldest record that waits for its upload.
+    fn backlog_age(&self) -> Duration {
         let waiting = self.waiting_offsets();
         if waiting.is_empty() {
-            return (0, Duration::ZERO);
+            return Duration::ZERO;
         }
 
         let group = self.replica.assignment.group;
@@ -509,7 +508,7 @@ impl UploadingLeader<'_, '_> {
             age = age.max(Duration::from_millis(age_ms));
         }
 
-        (self.log.estimate_bytes(group, waiting), age)
+        age
     }
 
     fn find_obstacle(&self) -> Option<UploadObstacle> {
