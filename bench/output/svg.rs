@@ -165,27 +165,42 @@ fn axis_range(scale: AxisScale, values: impl Iterator<Item = f64>) -> (f64, f64)
 impl Chart {
     /// Renders the chart and its legend as an `<svg>` element.
     pub(crate) fn to_svg(&self) -> String {
-        format!("<svg {}>\n{}</svg>\n", self.svg_attributes(), self.draw())
-    }
-
-    /// Renders the chart as a file of its own. Its background keeps it legible on a dark page.
-    pub(crate) fn to_svg_file(&self) -> String {
         format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" {}>\n<style>{CHART_STYLE}</style>\n\
-             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{}</svg>\n",
-            self.svg_attributes(),
+            "<svg {}>\n{}</svg>\n",
+            self.svg_attributes(CHART_HEIGHT),
             self.draw()
         )
     }
 
+    /// Renders the chart as a file of its own, above the lines of `caption`. Its background keeps it
+    /// legible on a dark page.
+    pub(crate) fn to_svg_file(&self, caption: &[String]) -> String {
+        let mut elements = self.draw();
+        let mut y = CHART_HEIGHT + LEGEND_LINE_HEIGHT / 2.0;
+        for line in caption {
+            let text = escape_html(line);
+            push_line(
+                &mut elements,
+                &format!("<text x=\"{MARGIN_LEFT}\" y=\"{y}\">{text}</text>"),
+            );
+            y += LEGEND_LINE_HEIGHT;
+        }
+
+        format!(
+            "<svg xmlns=\"http://www.w3.org/2000/svg\" {}>\n<style>{CHART_STYLE}</style>\n\
+             <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n{elements}</svg>\n",
+            self.svg_attributes(y)
+        )
+    }
+
     /// Returns the label and the size of the `<svg>` element, which grows with a wide legend.
-    fn svg_attributes(&self) -> String {
+    fn svg_attributes(&self, height: f64) -> String {
         let lengths = self.series.iter().map(|series| series.name.chars().count());
         let legend_width = (lengths.max().unwrap_or(0) + 2) as f64 * LEGEND_CHARACTER_WIDTH;
         let width = CHART_WIDTH + (legend_width - MARGIN_RIGHT).max(0.0);
 
         let label = escape_html(&self.title);
-        format!("viewBox=\"0 0 {width} {CHART_HEIGHT}\" role=\"img\" aria-label=\"{label}\"")
+        format!("viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{label}\"")
     }
 
     /// Returns the SVG elements of the axes, the series and the legend.

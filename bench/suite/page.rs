@@ -28,8 +28,8 @@ const LATENCIES: [(&str, SelectLatency); 2] = [
     ("end to end", |run| run.end_to_end_latency_us),
 ];
 
-const CHART_NOTE: &str = "<p>Only rates that were held are drawn. At a hollow point the generator \
-    sent late, and the latency includes that delay.</p>\n";
+const CHART_NOTE: &str = "Only rates that were held are drawn. At a hollow point the generator \
+    sent late, and the latency includes that delay.";
 const LOAD_NOTE: &str = "<p>max-rate and keys are closed loops: they measure a rate, and their \
     latencies leave queueing out. In catch-up, a consumer reads a backlog again and again, while \
     producers write to a topic with a short retention. The backlog may be in the page cache. Each \
@@ -53,9 +53,9 @@ pub(super) fn write(
 
     let charts = latency_charts(suites);
     if let Some(first) = charts.first() {
-        files::write_text(out, CHART_FILE, &first.to_svg_file())?;
+        files::write_text(out, CHART_FILE, &first.to_svg_file(&chart_caption(suites)))?;
         body.extend(charts.iter().map(Chart::to_svg));
-        body += CHART_NOTE;
+        body += &format!("<p>{CHART_NOTE}</p>\n");
     }
 
     body += "<h2>Results, with latencies in ms</h2>\n";
@@ -123,6 +123,16 @@ pub(super) fn latency_charts(suites: &[&SuiteResult]) -> Vec<Chart> {
         }
     }
     charts
+}
+
+/// Returns the lines that a chart needs when it is shown without its report.
+pub(super) fn chart_caption(suites: &[&SuiteResult]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for suite in suites {
+        lines.push(format!("{}: {}", suite.name, suite.describe_guarantees()));
+    }
+    lines.push(CHART_NOTE.to_owned());
+    lines
 }
 
 /// Returns a point for each rate of the latency load that was held.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use corelog_metrics::humanize::{format_bytes, format_count};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,8 @@ use crate::{
 pub(super) const SUITE_FILE: &str = "suite.json";
 /// The format version of suite.json. Readers refuse a higher one.
 const SUITE_FORMAT: u32 = 1;
+/// The share of `--duration` below which a run counts as shortened.
+const FULL_DURATION_SHARE_MIN: f64 = 0.99;
 
 /// The results of one suite.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,6 +60,9 @@ pub struct SuiteRun {
     /// The acknowledged bytes of keys and values per second.
     pub bytes_per_s: f64,
     pub measured_s: f64,
+    /// Whether the limit on disk space ended the run before its time.
+    #[serde(default)]
+    pub shortened: bool,
     /// Whether producers and consumers kept up without errors. Otherwise the run has no latencies,
     /// because they would only show how long it lasted.
     pub held: bool,
@@ -156,10 +162,12 @@ impl SuiteResult {
             .map_err(|error| invalid(&format!("not the result of a suite: {error}")))
     }
 
-    /// Adds the outcome of `step`, unless the step is a warm-up.
+    /// Adds the outcome of `step`, unless the step is a warm-up. `duration` is the suite's time per
+    /// run.
     pub(super) fn add(
         &mut self,
         step: &SuiteStep,
+        duration: Duration,
         mut outcome: RunOutcome,
         catch_up: Option<CatchUpResult>,
     ) {
@@ -191,6 +199,8 @@ impl SuiteResult {
             rate_per_s: outcome.rate_per_s,
             bytes_per_s: outcome.bytes_per_s,
             measured_s: outcome.measured_s,
+            shortened: outcome.held
+                && outcome.measured_s < FULL_DURATION_SHARE_MIN * duration.as_secs_f64(),
             held: outcome.held,
             valid: reasons.is_empty(),
             reasons,
@@ -212,16 +222,20 @@ impl SuiteResult {
         table
     }
 
-    /// Returns the lines that belong below the table: durability, catch-up, and invalid runs.
+    /// Returns the lines that belong below the table: durability, catch-up, and invalid or
+    /// shortened runs.
     pub fn notes(&self) -> Vec<String> {
-        let guarantees = self
-            .guarantees()
-            .map(|(name, value)| format!("{name}: {value}"));
-        let mut notes = vec![guarantees.join(", ")];
+        let mut notes = vec![self.describe_guarantees()];
         notes.extend(self.catch_up().map(CatchUpResult::describe));
 
         for run in self.runs.iter().filter(|run| !run.valid) {
             notes.push(format!("{}: {}", run.name, run.reasons.join("; ")));
+        }
+        for run in self.runs.iter().filter(|run| run.shortened) {
+            notes.push(format!(
+                "{}: --disk ended the run after {:.1} s",
+                run.name, run.measured_s
+            ));
         }
         notes
     }
@@ -244,6 +258,13 @@ impl SuiteResult {
                 setting("topic min.insync.replicas").unwrap_or(NOT_REPORTED),
             ),
         ]
+    }
+
+    /// Returns [`Self::guarantees`] as one line.
+    pub(super) fn describe_guarantees(&self) -> String {
+        self.guarantees()
+            .map(|(name, value)| format!("{name}: {value}"))
+            .join(", ")
     }
 
     pub(super) fn catch_up(&self) -> Option<CatchUpResult> {

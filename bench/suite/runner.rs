@@ -36,7 +36,11 @@ pub fn run_suite(
 ) -> Result<SuiteResult, Error> {
     let out = &plan.settings.out;
     files::create_dir(out)?;
-    let names = [SUITE_FILE, "report.html", page::CHART_FILE, "runs"];
+    let mut names = vec![SUITE_FILE, "report.html", page::CHART_FILE];
+    // Without a suite's result beside it, a directory of this name is the user's own.
+    if SuiteResult::exists_in(out) {
+        names.push("runs");
+    }
     if let Some(message) = earlier::move_aside(out, &names)? {
         on_progress(&message);
     }
@@ -95,7 +99,7 @@ impl SuiteRunner<'_> {
                 }
                 None => (self.run_step(step, &mut || {})?, None),
             };
-            result.add(step, outcome, catch_up);
+            result.add(step, self.plan.settings.duration, outcome, catch_up);
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::comparison::warnings;
-use super::page::latency_charts;
+use super::page::{chart_caption, latency_charts};
 use super::runner::{deleted_within, is_saturated};
 use crate::payload::BatchTemplate;
 use crate::{ClusterDescription, SuitePlan, SuiteResult, SuiteRun, SuiteSettings};
@@ -119,7 +119,10 @@ fn missed_rates_are_not_drawn_and_two_in_a_row_end_the_ladder() {
             .map(|point| point.x)
             .eq([10.0, 50.0])
     );
-    assert!(charts[0].to_svg_file().starts_with("<svg xmlns="));
+
+    let file = charts[0].to_svg_file(&chart_caption(&[&result]));
+    assert!(file.starts_with("<svg xmlns="));
+    assert!(file.contains("out: flushed before the acknowledgement") && file.contains("hollow"));
 }
 
 #[test]

@@ -53,7 +53,10 @@ fn two_suites_leave_no_topics_and_compare_on_one_page() {
     // Only the limit on disk space ends this run.
     let flags =
         "--only max-rate --duration 1h --warmup 0 --disk 10MB -c durability=written --name <i>";
+    std::fs::create_dir_all(b.join("runs/mine")).unwrap();
     let (_, text) = suite(&broker, flags, &b);
+    assert!(text.contains("max-rate: --disk ended the run"), "{text}");
+    assert!(b.join("runs/mine").exists());
     let run = json(&b.join("runs/max-rate/result.json"));
     let batches = run["counted"]["requests_acknowledged"].as_u64().unwrap();
     assert!((1..100).contains(&batches), "{text}");
@@ -109,6 +112,7 @@ fn a_signal_or_an_error_deletes_the_topics() {
     for (script, expected) in [
         ("kill -INT $0", "interrupted"),
         ("kill -TERM $0", "interrupted"),
+        ("kill -HUP $0", "interrupted"),
         // The run then fails to write its result.
         ("rm -r runs && kill -INT $0", "result.json"),
     ] {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use corelog_bench::{Driver, StopSignal, SuiteLoad, SuitePlan, SuiteSettings, TextTable};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::invocation::{
     print_report_path, redacted_command_line, to_command_error, with_security_fallback,
@@ -16,6 +15,7 @@ use crate::connection::flags::BOOTSTRAP_ALIASES;
 use crate::output::error::CommandError;
 use crate::output::print::{OutputFormat, print, print_json, print_stderr};
 use crate::output::terminal::{escape_line, format_table};
+use crate::process::stop_signals::StopSignals;
 use crate::values::quantity::{parse_duration, parse_size};
 
 const TABLE_NOTE: &str =
@@ -133,7 +133,7 @@ impl BenchSuiteArgs {
             return Ok(());
         }
 
-        stop_on_sigterm(stop.clone())?;
+        stop_on_signals(stop.clone())?;
         let result =
             corelog_bench::run_suite(&plan, &redacted_command_line(), stop, &mut print_stderr)
                 .map_err(|error| to_command_error(&error))?;
@@ -185,12 +185,12 @@ pub(super) fn compare_suites(
     Ok(())
 }
 
-/// Makes SIGTERM end the suite as Ctrl-C does, so that its topics are deleted.
-fn stop_on_sigterm(stop: StopSignal) -> Result<(), CommandError> {
-    let mut terminate = signal(SignalKind::terminate())
+/// Makes SIGTERM and SIGHUP end the suite as Ctrl-C does, so that its topics are deleted.
+fn stop_on_signals(stop: StopSignal) -> Result<(), CommandError> {
+    let mut signals = StopSignals::listen()
         .map_err(|error| CommandError::refused(format!("listen for signals: {error}")))?;
     tokio::spawn(async move {
-        terminate.recv().await;
+        signals.recv().await;
         stop.request();
     });
     Ok(())
