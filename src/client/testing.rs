@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use corelog_base::TopicId;
 use corelog_wire::kafka::{
-    ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode, FetchResponse,
-    FetchableTopicResponse, LeaderIdAndEpoch, ListOffsetsPartitionResponse, ListOffsetsRequest,
-    ListOffsetsResponse, ListOffsetsTopicResponse, Message, MetadataResponse,
+    ApiKey, ApiVersion, ApiVersionsResponse, ElectLeadersResponse, Encoder, ErrorCode,
+    FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, ListOffsetsPartitionResponse,
+    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse, Message, MetadataResponse,
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic, PartitionData,
     PartitionProduceResponse, ProduceResponse, RequestHeader, TopicProduceResponse,
 };
@@ -42,6 +42,7 @@ pub(crate) async fn send_api_versions(socket: &mut TcpStream, frame: &[u8]) {
 
     let supported = [
         (ApiKey::ListOffsets, 1),
+        (ApiKey::ElectLeaders, 2),
         // As in Kafka 3.0, only Metadata has topic ids.
         (ApiKey::Metadata, 11),
         (ApiKey::Fetch, 12),
@@ -125,6 +126,11 @@ async fn serve(
         let encoded = match ApiKey::from_number(header.key) {
             Some(ApiKey::Metadata) => encode_response(ApiKey::Metadata, &header, &cluster),
             Some(ApiKey::Fetch) => encode_response(ApiKey::Fetch, &header, &empty_fetch_response()),
+            Some(ApiKey::ElectLeaders) => encode_response(
+                ApiKey::ElectLeaders,
+                &header,
+                &ElectLeadersResponse::default(),
+            ),
             Some(ApiKey::Produce) => {
                 let epoch = request_count.fetch_add(1, Ordering::Relaxed) + 1;
                 encode_response(

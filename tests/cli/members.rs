@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use super::operations::Operator;
 use super::{BINARY, Broker};
 
 struct Member {
@@ -13,7 +14,11 @@ struct Member {
 
 impl Member {
     fn start(broker: &Broker, arguments: &[&str]) -> Self {
-        let mut process = Command::new(BINARY)
+        Self::spawn(&mut Command::new(BINARY), broker, arguments)
+    }
+
+    fn spawn(program: &mut Command, broker: &Broker, arguments: &[&str]) -> Self {
+        let mut process = program
             .args(["consume", "t", "-g", "g"])
             .args(arguments)
             .env("CORELOG_BOOTSTRAP", &broker.address)
@@ -74,6 +79,33 @@ fn a_member_that_is_asked_to_end_commits_and_leaves() {
         check_left(&broker, committed);
         write(&broker, "more\n");
     }
+}
+
+#[test]
+fn a_member_under_nohup_outlives_its_terminal() {
+    let broker = broker_with("a\n");
+    let mut member = Member::spawn(Command::new("nohup").arg(BINARY), &broker, &[]);
+    assert_eq!(member.line(), "a");
+
+    kill(&member.process, "-HUP");
+    write(&broker, "b\n");
+    assert_eq!(member.line(), "b");
+    assert_eq!(member.end_by("-TERM"), Some(0));
+}
+
+#[test]
+fn a_dry_deletion_of_offsets_is_refused_like_a_real_one() {
+    let broker = broker_with("a\n");
+    let mut member = Member::start(&broker, &[]);
+    member.line();
+
+    let cli = Operator(&broker.address);
+    for flag in ["", " --dry"] {
+        let delete = |group| format!("group offset-delete {group} -t t{flag}");
+        cli.check(&delete("g"), 1, "GROUP_SUBSCRIBED_TO_TOPIC");
+        cli.check(&delete("nobody"), 1, "nobody");
+    }
+    assert_eq!(member.end_by("-TERM"), Some(0));
 }
 
 #[test]

@@ -87,6 +87,8 @@ fn broker_settings_are_set_with_units_and_unset() {
         "OK"
     );
     assert!(!is_listed("cluster config list"));
+    config("unset log.roll.ms", "log.roll.ms is not set for all nodes");
+    config("unset log.roll.ms --node 1 --dry", "is not set for node 1");
 }
 
 #[test]
@@ -107,6 +109,7 @@ fn invalid_operations_name_the_remedy() {
         ("config set cores 3", 2, "restart the node"),
         ("config set log.level debug", 2, "cluster log-level"),
         ("config set log.retention.ms 7 --dry", 0, "keep 7 ms"),
+        ("config set log.retention.ms 7d", 0, "keep 604800000 ms"),
         ("config unset log.retention.ms --dry", 0, "may be less"),
         ("config list --node 9", 1, "no node 9"),
         ("cordon 9", 1, "no node 9"),
@@ -202,6 +205,8 @@ fn nodes_are_cordoned_and_leaders_elected_also_while_a_node_is_down() {
         0,
         "node 3 has cordoned.log.dirs=*",
     );
+    cluster("info", 0, "CORDONED\n3\n");
+    assert_eq!(cli.json("cluster info")["brokers"][0]["cordoned"], false);
     cli.check("topic create t -p 1 -r 1", 0, "");
     cluster("partitions move t -p 0:3 --dry", 1, "uncordon 3");
     cluster("partitions move t -p 0:3", 1, "cordoned");
@@ -226,10 +231,21 @@ fn nodes_are_cordoned_and_leaders_elected_also_while_a_node_is_down() {
     cluster("info", 0, "lost");
     cluster("partitions elect wide --dry", 1, "node 3 is out of sync");
     cluster("partitions elect wide", 1, "PREFERRED_LEADER_NOT_AVAILABLE");
+    cluster(
+        "partitions move wide -p 0:1,3 --force --dry",
+        1,
+        "no quorum",
+    );
+    cluster("partitions move wide -p 0:1,3 --force", 1, "no quorum");
     cluster("cordon 3", 0, "is cordoned");
     cluster("config set log.roll.ms 1h", 0, "node 3 can't be reached");
 
-    cluster("partitions elect t --unclean --dry", 0, "Would force");
+    cluster(
+        "partitions elect t --unclean --lost 3 --dry",
+        0,
+        "Would force",
+    );
+    cluster("partitions elect t --unclean --dry", 1, "pass --lost 3");
     cluster("recover", 0, "--lost 3");
     cluster("partitions elect t --unclean", 1, "pass --lost 3");
     cluster(

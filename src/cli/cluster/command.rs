@@ -1,11 +1,13 @@
 //! `corelog cluster`: dispatches its subcommands, and implements `cluster info`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use corelog_base::NodeId;
 use corelog_client::{Client, ClusterHealth, ClusterInfo, ClusterNode, NodeHealth};
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::config::ClusterConfigArgs;
@@ -26,6 +28,7 @@ use crate::output::error::CommandError;
 use crate::output::print::{print, print_json, print_stderr};
 use crate::output::terminal::format_table;
 use crate::process::runtime::run;
+use crate::values::nodes::format_node_ids;
 
 /// Inspect a cluster, change its members and settings, and move partitions.
 #[derive(Args)]
@@ -124,10 +127,11 @@ impl ClusterInfoArgs {
         let client = self.common.connect().await?;
         let (info, health) = client.describe_health().await?;
         let controller = find_active_controller(&client, &info).await;
+        let cordons = fetch_cordons(&client, &health).await;
         let id = info.cluster_id.clone().unwrap_or_default();
 
         if self.common.is_json() {
-            return print_json(&info_to_json(&info, controller, &health));
+            return print_json(&info_to_json(&info, controller, &health, &cordons));
         }
 
         let rows = info
@@ -141,7 +145,14 @@ impl ClusterInfoArgs {
             ],
             &rows,
         );
-        print(&format!("CLUSTER\n{id}\n\nBROKERS\n{brokers}"))
+        let mut text = format!("CLUSTER\n{id}\n\nBROKERS\n{brokers}");
+
+        let cordoned = cordons.iter().filter(|(_, is_cordoned)| **is_cordoned);
+        let cordoned = Vec::from_iter(cordoned.map(|(node, _)| *node));
+        if !cordoned.is_empty() {
+            text += &format!("\nCORDONED\n{}\n", format_node_ids(&cordoned));
+        }
+        print(&text)
     }
 }
 
@@ -149,10 +160,31 @@ impl ClusterInfoArgs {
 pub(crate) async fn fetch_info_json(client: &Client) -> Result<Value, CommandError> {
     let (info, health) = client.describe_health().await?;
     let controller = find_active_controller(client, &info).await;
-    Ok(info_to_json(&info, controller, &health))
+    let cordons = fetch_cordons(client, &health).await;
+    Ok(info_to_json(&info, controller, &health, &cordons))
 }
 
-fn info_to_json(info: &ClusterInfo, controller: Option<NodeId>, health: &ClusterHealth) -> Value {
+/// Returns whether each node is cordoned. Leaves out the nodes that refuse, or don't respond in
+/// time.
+async fn fetch_cordons(client: &Client, health: &ClusterHealth) -> BTreeMap<NodeId, bool> {
+    let mut requests = JoinSet::new();
+    for status in health.nodes.iter().filter(|status| status.is_reachable) {
+        let client = client.clone();
+        let node = status.node;
+        requests.spawn(async move {
+            let response = timeout(LEADERS_WAIT, client.is_cordoned(node)).await;
+            Some((node, response.ok()?.ok()?))
+        });
+    }
+    requests.join_all().await.into_iter().flatten().collect()
+}
+
+fn info_to_json(
+    info: &ClusterInfo,
+    controller: Option<NodeId>,
+    health: &ClusterHealth,
+    cordons: &BTreeMap<NodeId, bool>,
+) -> Value {
     let health_of = |id| find_node_health(health, id);
     let brokers: Vec<_> = info
         .nodes
@@ -170,6 +202,7 @@ fn info_to_json(info: &ClusterInfo, controller: Option<NodeId>, health: &Cluster
                 "leads": health_of(broker.node).map(|node| node.leader_count),
                 "copies": health_of(broker.node).map(|node| node.replica_count),
                 "state": node_state(node, health),
+                "cordoned": cordons.get(&broker.node),
             })
         })
         .collect();

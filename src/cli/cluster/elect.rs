@@ -11,7 +11,9 @@ use serde_json::json;
 
 use super::partition_report::PartitionReport;
 use super::partition_selection::PartitionSelectionArgs;
-use super::recover::{print_restore_advice, recover_partition, validate_lost_nodes};
+use super::recover::{
+    check_losses_accepted, print_restore_advice, recover_partition, validate_lost_nodes,
+};
 use crate::connection::flags::CommonArgs;
 use crate::output::error::CommandError;
 use crate::topic::command::reports_corelog_version;
@@ -123,12 +125,9 @@ impl ElectArgs {
                 continue;
             }
 
-            let outcome = if self.dry {
-                remains.map_or(Ok(()), check_can_force)
-            } else {
-                self.force_leader(client, partition, remains, &offline)
-                    .await
-            };
+            let outcome = self
+                .force_leader(client, partition, remains, &offline)
+                .await;
             if outcome.is_ok() && !self.dry {
                 recovered.extend(remains);
             }
@@ -159,8 +158,8 @@ impl ElectArgs {
         Ok(report)
     }
 
-    /// Forces a leader for one partition. If the cluster reports what `remains` of it, this gives
-    /// up only the nodes that `--lost` names.
+    /// Forces a leader for one partition, or with `--dry` makes only the checks. If the cluster
+    /// reports what `remains` of it, this gives up only the nodes that `--lost` names.
     async fn force_leader(
         &self,
         client: &Client,
@@ -168,6 +167,16 @@ impl ElectArgs {
         remains: Option<&OfflinePartitionReport>,
         offline: &[OfflinePartitionReport],
     ) -> Result<(), CommandError> {
+        if let Some(remains) = remains {
+            check_can_force(remains)?;
+            let health = client.health().await?;
+            validate_lost_nodes(&self.lost, &health, offline).map_err(CommandError::refused)?;
+            check_losses_accepted(&self.lost, remains).map_err(CommandError::refused)?;
+        }
+        if self.dry {
+            return Ok(());
+        }
+
         let Some(remains) = remains else {
             // Only corelog has a status other than `Done`.
             let _ = client
@@ -175,11 +184,6 @@ impl ElectArgs {
                 .await?;
             return Ok(());
         };
-
-        check_can_force(remains)?;
-        let health = client.health().await?;
-        validate_lost_nodes(&self.lost, &health, offline).map_err(CommandError::refused)?;
-
         recover_partition(client, remains, &self.lost, OffsetNumbering::Jump)
             .await
             .map_err(CommandError::refused)

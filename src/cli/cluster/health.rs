@@ -15,7 +15,7 @@ use crate::connection::flags::CommonArgs;
 use crate::output::error::{CommandError, EXIT_REFUSED};
 use crate::output::print::print;
 use crate::output::screen::short_timeout_options;
-use crate::output::terminal::abbreviate_list;
+use crate::output::terminal::{abbreviate_list, pluralize};
 use crate::process::runtime::run;
 use crate::values::offsets::wall_clock_now;
 
@@ -160,14 +160,10 @@ async fn format_healthy_summary(
 
     let nodes = health.nodes.len();
     let partitions = health.partitions;
-    let plural = |count: usize, noun: &str| match count {
-        1 => format!("1 {noun}"),
-        count => format!("{count} {noun}s"),
-    };
     Ok(format!(
         "healthy: {}, {}{replicas}\n",
-        plural(nodes, "node"),
-        plural(partitions as usize, "partition")
+        pluralize(nodes, "node"),
+        pluralize(partitions as usize, "partition")
     ))
 }
 
@@ -224,9 +220,9 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
     for node in unreachable {
         let since = format_elapsed(node.since, now);
         let id = node.node;
-        let replicas = node.replica_count;
+        let replicas = pluralize(node.replica_count as usize, "replica");
         reasons.push(format!(
-            "node {id} cannot be reached{since}; it has {replicas} replicas"
+            "node {id} cannot be reached{since}; it has {replicas}"
         ));
     }
 

@@ -77,7 +77,7 @@ impl MovePartitionsArgs {
         let mut report = PartitionReport::new("");
         for planned in moves {
             let outcome = if self.dry {
-                planned.check_new_nodes(&health, &cordoned)
+                planned.check_nodes(&health, &cordoned)
             } else {
                 client
                     .move_partition(&planned.partition, &planned.after)
@@ -174,13 +174,9 @@ impl MovePartitionsArgs {
 }
 
 impl PlannedMove {
-    /// Fails if a node that would get a replica takes none. The protocol has no request that only
-    /// checks a reassignment.
-    fn check_new_nodes(
-        &self,
-        health: &ClusterHealth,
-        cordoned: &[NodeId],
-    ) -> Result<(), CommandError> {
+    /// Fails if a node that would get a replica takes none, or if the new replicas would have no
+    /// quorum. The protocol has no request that only checks a reassignment.
+    fn check_nodes(&self, health: &ClusterHealth, cordoned: &[NodeId]) -> Result<(), CommandError> {
         for node in self.after.iter().filter(|node| !self.before.contains(node)) {
             if cordoned.contains(node) {
                 return Err(CommandError::refused(format!(
@@ -192,6 +188,19 @@ impl PlannedMove {
                     "node {node} is drained: 'corelog cluster undrain {node}' lets it take replicas"
                 )));
             }
+        }
+
+        let is_unreachable = |node: &NodeId| {
+            let mut nodes = health.nodes.iter();
+            nodes.any(|status| status.node == *node && !status.is_reachable)
+        };
+        let unreachable = Vec::from_iter(self.after.iter().copied().filter(is_unreachable));
+        if let Some(node) = unreachable.first()
+            && 2 * unreachable.len() >= self.after.len()
+        {
+            return Err(CommandError::refused(format!(
+                "node {node} can't be reached, and the others would be no quorum without it"
+            )));
         }
         Ok(())
     }

@@ -207,7 +207,10 @@ pub(super) async fn print_restore_advice(client: &Client, recovered: &[&OfflineP
 }
 
 /// Fails if recovering the partition would give up the records of a node that is not in `lost`.
-fn check_losses_accepted(lost: &[i32], report: &OfflinePartitionReport) -> Result<(), String> {
+pub(super) fn check_losses_accepted(
+    lost: &[i32],
+    report: &OfflinePartitionReport,
+) -> Result<(), String> {
     let Some(node) = nodes_to_give_up(report).find(|node| !lost.contains(node)) else {
         return Ok(());
     };

@@ -313,6 +313,9 @@ impl DeleteOffsetsArgs {
         let topics = fetch_topics(&client, &self.topics).await?;
         let partitions = self.partitions.select_in_topics(&topics)?;
         let described = client.describe_group(&self.group).await?;
+        if self.dry && described.state == "Dead" {
+            return Err(no_such_group(&[&self.group]));
+        }
         let committed = fetch_group_offsets(&client, &self.group, &described).await?;
 
         if described.kind == SHARE_GROUP {
@@ -326,7 +329,7 @@ impl DeleteOffsetsArgs {
         }
 
         let results = if self.dry {
-            partitions.into_iter().map(|p| (p, Ok(()))).collect()
+            described.predict_offset_deletions(partitions)
         } else if described.kind == SHARE_GROUP {
             self.delete_share_offsets(&client, &partitions).await
         } else {

@@ -172,6 +172,15 @@ impl<'a> SettingsScope<'a> {
         Ok(())
     }
 
+    /// Returns whether `known` shows that this owner has no value of its own in effect for `key`.
+    pub(crate) fn is_unset(&self, key: &str, known: &SettingListing) -> bool {
+        // A node's override hides whether the cluster has a value.
+        let may_be_set =
+            |entry: &ConfigEntry| entry.source == self.source || self.is_override(entry);
+        let mut rows = known.rows_of(key).peekable();
+        rows.peek().is_some() && !rows.any(|row| may_be_set(&row.entry))
+    }
+
     /// Returns what to do about a setting that can't change at run time.
     async fn read_only_hint(&self, key: &str, known: &SettingListing) -> Option<String> {
         if let Some(synonym) = dynamic_synonym(key, known) {

@@ -9,7 +9,7 @@ use corelog_wire::kafka::{
 use super::group_offsets::indexes_by_topic;
 use crate::error::check_code;
 use crate::protocol::to_wire_ms;
-use crate::{Client, Error, PartitionOutcomes, TopicPartition};
+use crate::{Client, Error, ErrorKind, PartitionOutcomes, TopicPartition};
 
 /// The most partitions in one ElectLeaders request. Each costs Kafka's controller a record.
 const ELECTIONS_PER_REQUEST_MAX: usize = 1_000;
@@ -209,20 +209,19 @@ impl Client {
         check_code(response.error_code, None, context)?;
 
         let topic = response.replica_election_results.first();
-        let result = topic.and_then(|topic| topic.partition_result.first());
-        match result {
-            Some(result)
-                if RecoveryProspect::from_number(result.corelog_prospect)
-                    == Some(RecoveryProspect::LoadingLog) =>
-            {
-                Ok(UncleanElectionStatus::ReadingLog)
-            }
-            Some(result) if result.error_code != ErrorCode::ELECTION_NOT_NEEDED => {
-                check_code(result.error_code, result.error_message, context)
-                    .map(|()| UncleanElectionStatus::Done)
-            }
-            _ => Ok(UncleanElectionStatus::Done),
+        let Some(result) = topic.and_then(|topic| topic.partition_result.first()) else {
+            let message = format!("{}: the broker reports no outcome", context());
+            return Err(Error::new(ErrorKind::Protocol, message));
+        };
+
+        let prospect = RecoveryProspect::from_number(result.corelog_prospect);
+        if prospect == Some(RecoveryProspect::LoadingLog) {
+            return Ok(UncleanElectionStatus::ReadingLog);
         }
+        if result.error_code != ErrorCode::ELECTION_NOT_NEEDED {
+            check_code(result.error_code, result.error_message, context)?;
+        }
+        Ok(UncleanElectionStatus::Done)
     }
 }
 
@@ -245,6 +244,7 @@ fn parse_legacy_description(description: &str) -> (RecoveryProspect, Vec<i32>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::{TOPIC, leaderless_broker, never_times_out};
 
     #[test]
     fn the_message_is_parsed_only_if_the_broker_reports_no_prospect() {
@@ -287,5 +287,17 @@ mod tests {
             RecoveryProspect::CanElect,
             &[],
         );
+    }
+
+    #[tokio::test]
+    async fn an_election_without_an_outcome_is_an_error() {
+        let addresses = [leaderless_broker().await];
+        let client = Client::connect(&addresses, never_times_out())
+            .await
+            .unwrap();
+        let partition = TopicPartition::new(TOPIC, PartitionIndex(0));
+
+        let election = client.elect_unclean(&partition, OffsetNumbering::Jump);
+        assert_eq!(election.await.unwrap_err().kind, ErrorKind::Protocol);
     }
 }

@@ -21,7 +21,7 @@ use corelog_wire::kafka::{
 use super::groups::KEY_TYPE_GROUP;
 use crate::error::check_code;
 use crate::routing::backoff::Backoff;
-use crate::{Client, Error, GroupMember, Isolation, Reply, TopicPartition};
+use crate::{Client, DescribedGroup, Error, GroupMember, Isolation, Reply, TopicPartition};
 
 /// The versions of OffsetFetch and OffsetCommit in use. Version 10 identifies topics by id only.
 const OFFSET_API_VERSIONS: RangeInclusive<i16> = 2..=9;
@@ -437,6 +437,26 @@ impl Client {
             }
         }
         Ok(outcomes)
+    }
+}
+
+impl DescribedGroup {
+    /// Returns the outcomes that [`Client::delete_offsets`] would have: the coordinator refuses the
+    /// topics that a member reads. The protocol has no request that only checks this.
+    pub fn predict_offset_deletions(&self, partitions: Vec<TopicPartition>) -> PartitionOutcomes {
+        let mut outcomes = Vec::new();
+        for partition in partitions {
+            let mut assigned = self.members.iter().flat_map(|member| &member.assigned);
+            let code = if assigned.any(|read| read.topic == partition.topic) {
+                ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC
+            } else {
+                ErrorCode::NONE
+            };
+
+            let outcome = check_code(code, None, || format!("offset of {partition}"));
+            outcomes.push((partition, outcome));
+        }
+        outcomes
     }
 }
 

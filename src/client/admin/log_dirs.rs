@@ -20,6 +20,8 @@ pub struct LogDir {
     pub total_bytes: Option<u64>,
     /// The free space on the directory's volume. `None` from brokers before Kafka 3.3.
     pub usable_bytes: Option<u64>,
+    /// Whether the directory gets no new replicas (KIP-1066).
+    pub is_cordoned: bool,
     pub replicas: Vec<ReplicaSize>,
 }
 
@@ -36,8 +38,28 @@ impl Client {
     /// # Errors
     /// If the broker cannot be reached, or refuses the request.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDir>, Error> {
-        let request = DescribeLogDirsRequest { topics: None };
-        let attempt = || self.call_node(node, ANY_VERSION, &request, Duration::ZERO);
+        self.request_log_dirs(node, &DescribeLogDirsRequest { topics: None })
+            .await
+    }
+
+    /// Returns whether all data directories of a broker are cordoned.
+    ///
+    /// # Errors
+    /// If the broker cannot be reached, or refuses the request.
+    pub async fn is_cordoned(&self, node: NodeId) -> Result<bool, Error> {
+        let without_replicas = DescribeLogDirsRequest {
+            topics: Some(Vec::new().into()),
+        };
+        let dirs = self.request_log_dirs(node, &without_replicas).await?;
+        Ok(!dirs.is_empty() && dirs.iter().all(|dir| dir.is_cordoned))
+    }
+
+    async fn request_log_dirs(
+        &self,
+        node: NodeId,
+        request: &DescribeLogDirsRequest<'_>,
+    ) -> Result<Vec<LogDir>, Error> {
+        let attempt = || self.call_node(node, ANY_VERSION, request, Duration::ZERO);
         let reply = self.with_retries(attempt).await?;
 
         let response: DescribeLogDirsResponse<'_> = reply.decode()?;
@@ -68,6 +90,7 @@ fn log_dir_from_wire(dir: &DescribeLogDirsResult<'_>) -> LogDir {
         error: dir.error_code,
         total_bytes: u64::try_from(dir.total_bytes).ok(),
         usable_bytes: u64::try_from(dir.usable_bytes).ok(),
+        is_cordoned: dir.is_cordoned,
         replicas,
     }
 }
