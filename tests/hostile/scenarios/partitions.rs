@@ -1,6 +1,6 @@
 //! Creates many partitions, writes to them, and reads them after a restart.
 //!
-//! The long run has 10,000 partitions, and then 50,000.
+//! The long run has 10,000 partitions, and then 100,000.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ const DESCRIPTORS_MAX: u64 = 8_000;
 /// # Errors
 /// If the partitions can't be created, or the broker does not restart.
 pub async fn partitions(plan: &AttackPlan) -> Result<AttackReport, String> {
-    let counts: Vec<i32> = plan.pick(vec![1_000], vec![10_000, 50_000]);
+    let counts: Vec<i32> = plan.pick(vec![1_000], vec![10_000, 100_000]);
     let mut report = AttackReport::new("partitions");
     for count in counts {
         let stage =
