@@ -8,6 +8,7 @@ use std::time::Duration;
 use corelog_base::crc32c;
 use serde_json::{Map, Value, json};
 
+use super::cpu_ticks::CpuTicks;
 use super::disk::DiskProbe;
 use crate::measure::histogram::{self, new_histogram};
 use crate::{LatencySummary, clock};
@@ -37,7 +38,7 @@ pub fn environment(dir: &Path) -> Value {
         "program": describe_program(),
         "load": {
             "average": read_trimmed("/proc/loadavg"),
-            "steal_ticks": steal_ticks(),
+            "steal_ticks": CpuTicks::read().map(|ticks| ticks.steal),
         },
         "hiccup_us": measure_hiccups(),
     })
@@ -269,14 +270,6 @@ fn describe_virtual_machine() -> Value {
         "vendor": read_trimmed("/sys/class/dmi/id/sys_vendor"),
         "product": read_trimmed("/sys/class/dmi/id/product_name"),
     })
-}
-
-/// Returns the CPU time that the hypervisor gave to other guests, summed over all CPUs since boot,
-/// in hundredths of a second.
-fn steal_ticks() -> Option<u64> {
-    let stat = read_trimmed("/proc/stat")?;
-    // The first line is `cpu`, followed by counters. Steal time is the eighth.
-    stat.lines().next()?.split_whitespace().nth(8)?.parse().ok()
 }
 
 /// Describes the cgroup of this process and its limits.

@@ -324,7 +324,7 @@ fn invalid_reasons(
     let missing = counts.batches_missing;
     add(
         missing > 0,
-        format!("{missing} acknowledged batches were not read"),
+        format!("{missing} acknowledged batches had not reached a consumer when the run ended"),
     );
     let unsent = counts.requests_unsent;
     add(unsent > 0, format!("{unsent} requests were never sent"));

@@ -307,8 +307,8 @@ fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
         generator.late_after_us
     );
 
-    let command = escape_html(&outcome.command.join(" "));
-    html += &format!("<h2>Command</h2>\n<pre>{command}</pre>\n");
+    html += "<h2>Command</h2>\n";
+    html += &render_command(&outcome.command);
 
     let durability = outcome.durability.iter();
     let durability: Vec<String> = durability
@@ -337,6 +337,22 @@ fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
     }
 
     html + "<p>Beside this file, result.json has all settings, and env.json has more about the host.</p>\n"
+}
+
+/// Renders a command line with the quotes that a shell needs.
+pub(crate) fn render_command(command: &[String]) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_=/.,:@%+".contains(c);
+    let words = command.iter().map(|word| {
+        if !word.is_empty() && word.chars().all(is_plain) {
+            word.clone()
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
+    });
+    format!(
+        "<pre>{}</pre>\n",
+        escape_html(&Vec::from_iter(words).join(" "))
+    )
 }
 
 /// Renders a table row for each label in `shown` whose JSON pointer has a value in `json`.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::output::earlier;
 use crate::output::files;
 use crate::output::report;
-use crate::output::svg::{Axis, AxisScale, Chart, DataPoint, Series, escape_html};
+use crate::output::svg::{Axis, AxisScale, Chart, DataPoint, Series};
 use crate::output::table::{LATENCY_HEADERS, MISSING, TextTable, format_ms, latency_cells};
 use crate::{
     ClusterDescription, Error, LatencySummary, ProduceRate, RunOutcome, RunSettings, StopSignal,
@@ -285,7 +285,7 @@ fn render_sweep(settings: &RunSettings, sweep: &SweepOutcome) -> String {
 
     body += report::LATENCY_TERMS;
     body += &report::render_cluster("Cluster", &sweep.cluster, sweep.started_ms);
-    body += &format!("<pre>{}</pre>\n", escape_html(&sweep.command.join(" ")));
+    body += &report::render_command(&sweep.command);
     report::render_page(&format!("{} by load", settings.target.topic), &body)
 }
 

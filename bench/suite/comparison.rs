@@ -69,9 +69,11 @@ impl SuiteComparison {
     pub fn table(&self) -> TextTable {
         let mut table = TextTable::new(&[&["run", "cluster"], &SuiteRun::headers()[..]].concat());
         for (suite, run) in page::paired_runs(&[&self.a, &self.b]) {
-            table
-                .rows
-                .push([vec![run.name.clone(), suite.name.clone()], run.cells()].concat());
+            for (name, cells) in run.rows() {
+                table
+                    .rows
+                    .push([vec![name, suite.name.clone()], cells].concat());
+            }
         }
         table
     }

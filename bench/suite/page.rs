@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
+use corelog_metrics::humanize::format_count;
+
 use super::result::{SuiteResult, SuiteRun};
 use super::steps::SuiteLoad;
 use crate::output::files;
-use crate::output::report::{LATENCY_TERMS, PHASE_TERMS, render_page};
+use crate::output::report::{LATENCY_TERMS, PHASE_TERMS, render_command, render_page};
 use crate::output::svg::{Axis, AxisScale, Chart, DataPoint, Series, escape_html};
 use crate::output::table::{MISSING, format_date, format_ms};
 use crate::{BrokerPhases, Error, LatencySummary, TextTable};
@@ -74,9 +76,7 @@ pub(super) fn write(
         "<h2>Cluster and conditions</h2>\n{}",
         fact_table(suites).to_html("facts")
     );
-    for suite in suites {
-        body += &format!("<pre>{}</pre>\n", escape_html(&suite.command.join(" ")));
-    }
+    body.extend(suites.iter().map(|suite| render_command(&suite.command)));
 
     let names = Vec::from_iter(suites.iter().map(|suite| suite.name.as_str()));
     let title = format!("Benchmark suite: {}", names.join(" and "));
@@ -129,7 +129,16 @@ pub(super) fn latency_charts(suites: &[&SuiteResult]) -> Vec<Chart> {
 pub(super) fn chart_caption(suites: &[&SuiteResult]) -> Vec<String> {
     let mut lines = Vec::new();
     for suite in suites {
-        lines.push(format!("{}: {}", suite.name, suite.describe_guarantees()));
+        let mut line = format!("{}: {}", suite.name, suite.describe_guarantees());
+        let mut runs = suite.runs.iter();
+        let missed = runs.find(|run| run.load == SuiteLoad::Latency && !run.held);
+        if let Some(rate) = missed.and_then(|run| run.requested_rate_per_s) {
+            line += &format!("; did not hold {} records/s", format_count(rate as u64));
+        }
+        lines.push(line);
+
+        let caveats = suite.machine_caveats().into_iter();
+        lines.extend(caveats.map(|caveat| format!("{}: {caveat}", suite.name)));
     }
     lines.push(CHART_NOTE.to_owned());
     lines

@@ -15,8 +15,9 @@ const DISK_BYTES_MIN: u64 = 10_000_000;
 const DEFAULT_REPLICAS: i16 = 3;
 /// Apache Kafka's default time until it removes the files of a deleted topic.
 const DEFAULT_DELETE_DELAY: Duration = Duration::from_secs(60);
-/// The speed that is assumed for removing files, after which the disk is idle again.
-const REMOVED_BYTES_PER_S: f64 = 2e9;
+/// The speed that is assumed for removing files, after which the disk is idle again. A disk that
+/// is told of freed blocks was seen to take them at 0.7 GB/s.
+const REMOVED_BYTES_PER_S: f64 = 0.6e9;
 /// The estimated time per run for creating its topic, connecting, and the last responses.
 const STEP_OVERHEAD: Duration = Duration::from_secs(3);
 

@@ -1,6 +1,7 @@
 //! The content of suite.json, from which all tables and charts of a suite are drawn.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use super::plan::SuitePlan;
 use super::steps::{SuiteLoad, SuiteStep};
 use crate::cluster::NOT_REPORTED;
 use crate::output::report::{HOST_FACTS, select_facts};
-use crate::output::table::{LATENCY_HEADERS, latency_cells};
+use crate::output::table::{LATENCY_HEADERS, MISSING, latency_cells};
 use crate::{
     BrokerPhases, ClusterDescription, Error, LatencySummary, ProduceRate, RunOutcome, TextTable,
     clock,
@@ -23,6 +24,12 @@ pub(super) const SUITE_FILE: &str = "suite.json";
 const SUITE_FORMAT: u32 = 1;
 /// The share of `--duration` below which a run counts as shortened.
 const FULL_DURATION_SHARE_MIN: f64 = 0.99;
+/// The steal above which a p99 may show the hypervisor instead of the broker.
+const STEAL_PERCENT_MAX: f64 = 1.0;
+/// The condition that states whether the generator reached the cluster over loopback.
+const ON_LOOPBACK: &str = "generator: on loopback";
+/// The condition with the niceness of the generator's producing threads.
+const NICENESS: &str = "generator: niceness";
 
 /// The results of one suite.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,6 +81,17 @@ pub struct SuiteRun {
     pub end_to_end_latency_us: Option<LatencySummary>,
     pub broker_phases_p99: Option<BrokerPhases>,
     pub catch_up: Option<CatchUpResult>,
+    /// The share of CPU time that a hypervisor took from the generator's machine.
+    pub steal_percent: Option<f64>,
+}
+
+/// The facts about a run that the suite has, besides the run's own outcome.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RunContext {
+    /// The measured time of a run that the limit on disk space doesn't shorten.
+    pub full_duration: Duration,
+    pub steal_percent: Option<f64>,
+    pub catch_up: Option<CatchUpResult>,
 }
 
 /// The work of the consumer and of retention during the catch-up.
@@ -95,6 +113,15 @@ impl SuiteResult {
         } else {
             format!("{:?}", settings.pin)
         };
+        let on_loopback = if settings
+            .bootstrap
+            .iter()
+            .any(|address| is_loopback(address))
+        {
+            "yes"
+        } else {
+            "no"
+        };
         let conditions = [
             ("acks", "all".to_owned()),
             ("compression", "none".to_owned()),
@@ -112,6 +139,7 @@ impl SuiteResult {
             ),
             ("disk limit", format_bytes(settings.disk_bytes)),
             ("generator: pinned", pinned),
+            (ON_LOOPBACK, on_loopback.to_owned()),
             ("generator: version", env!("CARGO_PKG_VERSION").to_owned()),
         ];
         let mut conditions =
@@ -162,15 +190,8 @@ impl SuiteResult {
             .map_err(|error| invalid(&format!("not the result of a suite: {error}")))
     }
 
-    /// Adds the outcome of `step`, unless the step is a warm-up. `duration` is the suite's time per
-    /// run.
-    pub(super) fn add(
-        &mut self,
-        step: &SuiteStep,
-        duration: Duration,
-        mut outcome: RunOutcome,
-        catch_up: Option<CatchUpResult>,
-    ) {
+    /// Adds the outcome of `step`, unless the step is a warm-up.
+    pub(super) fn add(&mut self, step: &SuiteStep, mut outcome: RunOutcome, context: RunContext) {
         let Some(load) = step.load else { return };
 
         // A node that has just started reports its version and cores only after a second.
@@ -178,6 +199,8 @@ impl SuiteResult {
             self.cluster = outcome.cluster;
         }
         self.durability.extend(outcome.durability);
+        self.conditions
+            .insert(NICENESS.to_owned(), outcome.generator.niceness.to_string());
 
         if !outcome.held {
             outcome.publish_latency_us = None;
@@ -200,14 +223,16 @@ impl SuiteResult {
             bytes_per_s: outcome.bytes_per_s,
             measured_s: outcome.measured_s,
             shortened: outcome.held
-                && outcome.measured_s < FULL_DURATION_SHARE_MIN * duration.as_secs_f64(),
+                && outcome.measured_s
+                    < FULL_DURATION_SHARE_MIN * context.full_duration.as_secs_f64(),
             held: outcome.held,
             valid: reasons.is_empty(),
             reasons,
             publish_latency_us: outcome.publish_latency_us,
             end_to_end_latency_us: outcome.end_to_end_latency_us,
             broker_phases_p99: outcome.broker_phases_p99,
-            catch_up,
+            catch_up: context.catch_up,
+            steal_percent: context.steal_percent,
         });
     }
 
@@ -215,9 +240,9 @@ impl SuiteResult {
     pub fn table(&self) -> TextTable {
         let mut table = TextTable::new(&[&["run"], &SuiteRun::headers()[..]].concat());
         for run in &self.runs {
-            table
-                .rows
-                .push([vec![run.name.clone()], run.cells()].concat());
+            for (name, cells) in run.rows() {
+                table.rows.push([vec![name], cells].concat());
+            }
         }
         table
     }
@@ -226,6 +251,7 @@ impl SuiteResult {
     /// shortened runs.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = vec![self.describe_guarantees()];
+        notes.extend(self.machine_caveats());
         notes.extend(self.catch_up().map(CatchUpResult::describe));
 
         for run in self.runs.iter().filter(|run| !run.valid) {
@@ -267,13 +293,36 @@ impl SuiteResult {
             .join(", ")
     }
 
+    /// Returns a sentence for each way in which the generator's machine has affected the figures.
+    pub(super) fn machine_caveats(&self) -> Vec<String> {
+        let condition = |name: &str| self.conditions.get(name).map_or("?", String::as_str);
+        let mut caveats = Vec::new();
+
+        if condition(ON_LOOPBACK) == "yes" {
+            caveats.push(format!(
+                "the generator ran on the brokers' machine, on CPUs {} with niceness {}",
+                condition("generator: CPUs allowed"),
+                condition(NICENESS)
+            ));
+        }
+
+        let steals = self.runs.iter().filter_map(|run| run.steal_percent);
+        let steal_max = steals.fold(0.0, f64::max);
+        if steal_max > STEAL_PERCENT_MAX {
+            caveats.push(format!(
+                "the hypervisor took up to {steal_max:.0} % of the CPU time (steal), which lengthens the tail"
+            ));
+        }
+        caveats
+    }
+
     pub(super) fn catch_up(&self) -> Option<CatchUpResult> {
         self.runs.iter().find_map(|run| run.catch_up)
     }
 }
 
 impl SuiteRun {
-    /// Returns the headers of [`Self::cells`].
+    /// Returns the headers of [`Self::rows`].
     pub(super) fn headers() -> Vec<&'static str> {
         [
             &["records/s", "MB/s"],
@@ -283,11 +332,26 @@ impl SuiteRun {
         .concat()
     }
 
-    /// Returns the run's figures as the cells of a table.
-    pub(super) fn cells(&self) -> Vec<String> {
+    /// Returns the run's rows of a table, each with its name. The consumer of a backlog has its own
+    /// row, because a broker that serves it slowly disturbs the producers less.
+    pub(super) fn rows(&self) -> Vec<(String, Vec<String>)> {
+        let mut rows = vec![(self.name.clone(), self.cells())];
+        if let Some(catch_up) = self.catch_up {
+            let mut cells = vec![
+                MISSING.to_owned(),
+                format!("{:.1}", catch_up.read_bytes_per_s / 1e6),
+            ];
+            cells.resize(Self::headers().len(), MISSING.to_owned());
+            rows.push((format!("{}-reader", self.name), cells));
+        }
+        rows
+    }
+
+    /// Returns the producers' figures as the cells of a table.
+    fn cells(&self) -> Vec<String> {
         let result = match (self.valid, self.held, self.requested_rate_per_s) {
             (true, _, _) => "valid",
-            (false, true, _) => "sent late",
+            (false, true, _) => "generator late",
             (false, false, Some(_)) => "not held",
             (false, false, None) => "failed",
         };
@@ -318,6 +382,14 @@ impl CatchUpResult {
             format_bytes(self.backlog_bytes),
             self.read_bytes_per_s / 1e6
         )
+    }
+}
+
+/// Returns whether `HOST:PORT` names this machine's loopback interface.
+fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(socket) => socket.ip().is_loopback(),
+        Err(_) => address.starts_with("localhost:"),
     }
 }
 

@@ -7,10 +7,11 @@ use serde_json::Value;
 
 use super::page;
 use super::plan::SuitePlan;
-use super::result::{CatchUpResult, SUITE_FILE, SuiteResult, SuiteRun};
+use super::result::{CatchUpResult, RunContext, SUITE_FILE, SuiteResult, SuiteRun};
 use super::steps::{SuiteLoad, SuiteStep};
 use super::topics::{DiskAccount, SuiteTopics};
 use crate::driver::kafka::KafkaAdmin;
+use crate::host::cpu_ticks::CpuTicks;
 use crate::load::budget::RequestBudget;
 use crate::output::{earlier, files};
 use crate::run::single::{RunExtras, run_with};
@@ -92,6 +93,7 @@ impl SuiteRunner<'_> {
             }
             disk.add(step.bytes_max());
 
+            let ticks_before = CpuTicks::read();
             let (outcome, catch_up) = match &step.backlog {
                 Some(backlog) => {
                     let (outcome, catch_up) = self.run_catch_up(step, backlog)?;
@@ -99,7 +101,14 @@ impl SuiteRunner<'_> {
                 }
                 None => (self.run_step(step, &mut || {})?, None),
             };
-            result.add(step, self.plan.settings.duration, outcome, catch_up);
+
+            let ticks = ticks_before.zip(CpuTicks::read());
+            let context = RunContext {
+                full_duration: self.plan.settings.duration,
+                steal_percent: ticks.and_then(|(before, after)| after.steal_percent_since(before)),
+                catch_up,
+            };
+            result.add(step, outcome, context);
         }
         Ok(())
     }

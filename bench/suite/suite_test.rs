@@ -126,6 +126,23 @@ fn missed_rates_are_not_drawn_and_two_in_a_row_end_the_ladder() {
 }
 
 #[test]
+fn a_chart_states_missed_rates_a_shared_machine_and_steal() {
+    let mut plan = plan(1 << 30);
+    plan.settings.bootstrap = vec!["[::1]:9092".to_owned()];
+    let mut result = SuiteResult::new(&plan, &[], &Value::Null);
+    result.runs = [(10.0, true), (25.0, false)].map(latency_run).into();
+    result.runs[1].requested_rate_per_s = Some(25_000.0);
+    result.runs[1].steal_percent = Some(7.2);
+
+    let caption = chart_caption(&[&result]).join("\n");
+    let quiet = chart_caption(&[&empty_result()]).join("\n");
+    for caveat in ["not hold 25,000 records/s", "brokers' machine", "up to 7 %"] {
+        assert!(caption.contains(caveat), "{caption}");
+        assert!(!quiet.contains(caveat), "{quiet}");
+    }
+}
+
+#[test]
 fn only_deletions_within_the_measurement_count() {
     let samples = [(0..1, 0), (10..11, 5), (20..21, 5), (30..35, 9)];
     assert_eq!(deleted_within(&samples, &(5..40)), Some(4));

@@ -1,7 +1,7 @@
 //! Creates and deletes the suite's topics, and keeps them within its disk space.
 //!
-//! Topics stay until a run needs their space. The suite then deletes all of them, and waits until
-//! the broker has removed their files. So no removal disturbs a measurement.
+//! Topics stay until a run needs their space. The suite then deletes all of them, and waits for
+//! as long as their removal should take, so that it disturbs no measurement.
 
 use super::steps::{SuiteSettings, SuiteStep};
 use crate::Error;

@@ -46,7 +46,7 @@ fn two_suites_leave_no_topics_and_compare_on_one_page() {
         ]
     );
     assert!(
-        text.contains("not known whether retention deleted"),
+        text.contains("not known whether retention deleted") && text.contains("catch-up-reader"),
         "{text}"
     );
 
@@ -71,6 +71,7 @@ fn two_suites_leave_no_topics_and_compare_on_one_page() {
     );
     let page = std::fs::read_to_string(both.join("report.html")).unwrap();
     assert!(page.contains("&lt;i&gt;") && page.contains("Where the time went"));
+    assert!(page.contains("--name '&lt;i&gt;'"));
     for refused in ["<i>", "<script", "src=", "href="] {
         assert!(!page.contains(refused), "{refused}");
     }

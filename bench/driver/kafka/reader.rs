@@ -23,10 +23,10 @@ use crate::{Error, ErrorKind, clock};
 /// How long the broker may wait for records. The end of a run can be delayed by as much.
 const FETCH_WAIT_MS_MAX: i32 = 250;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The `max_bytes` of a Fetch request.
-const FETCH_BYTES_MAX: i32 = 32 << 20;
-/// The `partition_max_bytes` of a Fetch request.
-const PARTITION_BYTES_MAX: i32 = 8 << 20;
+/// The `max_bytes` of a Fetch request. It is the default of Java's consumer.
+const FETCH_BYTES_MAX: i32 = 50 << 20;
+/// The `partition_max_bytes` of a Fetch request. It is the default of Java's consumer.
+const PARTITION_BYTES_MAX: i32 = 1 << 20;
 
 /// A connection that reads some partitions of one leader, with one Fetch request in flight.
 #[derive(Debug)]
