@@ -172,8 +172,8 @@ impl Chart {
         )
     }
 
-    /// Renders the chart as a file of its own, above the lines of `caption`. Its background keeps it
-    /// legible on a dark page.
+    /// Renders the chart as a file of its own, above the lines of `caption`. Its background keeps
+    /// it legible on a dark page.
     pub(crate) fn to_svg_file(&self, caption: &[String]) -> String {
         let mut elements = self.draw();
         let mut y = CHART_HEIGHT + LEGEND_LINE_HEIGHT / 2.0;

@@ -48,6 +48,10 @@ pub fn run_suite(
 
     let environment = environment(out);
     let mut result = SuiteResult::new(plan, command, &environment);
+    // After a kill, this file shows the next suite that `runs` is not the user's.
+    result.failures = vec!["the suite has not ended".to_owned()];
+    files::write_text(out, SUITE_FILE, &files::to_json(&result)?)?;
+
     let mut runner = SuiteRunner {
         plan,
         command,

@@ -4,8 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::Broker;
 use crate::bench::json;
-use crate::{BINARY, Broker};
+use crate::members::with_default_hang_up;
 
 /// Runs a suite with `flags`, and returns its exit code and all its output.
 fn suite(broker: &Broker, flags: &str, out: &Path) -> (i32, String) {
@@ -118,7 +119,7 @@ fn a_signal_or_an_error_deletes_the_topics() {
         ("rm -r runs && kill -INT $0", "result.json"),
     ] {
         let dir = tempfile::tempdir().unwrap();
-        let mut command = Command::new(BINARY);
+        let mut command = with_default_hang_up();
         command
             .args(flags.split(' '))
             .args(["-b", &broker.address])
@@ -130,6 +131,10 @@ fn a_signal_or_an_error_deletes_the_topics() {
             .unwrap();
         let mut lines = BufReader::new(process.stderr.take().unwrap()).lines();
         assert!(lines.any(|line| line.unwrap().contains("written")));
+
+        // This is what a kill would leave.
+        let failures = json(&dir.path().join("suite.json"))["failures"].to_string();
+        assert!(failures.contains("has not ended"), "{failures}");
 
         let mut shell = Command::new("sh");
         shell

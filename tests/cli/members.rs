@@ -14,7 +14,7 @@ struct Member {
 
 impl Member {
     fn start(broker: &Broker, arguments: &[&str]) -> Self {
-        Self::spawn(&mut Command::new(BINARY), broker, arguments)
+        Self::spawn(&mut with_default_hang_up(), broker, arguments)
     }
 
     fn spawn(program: &mut Command, broker: &Broker, arguments: &[&str]) -> Self {
@@ -38,6 +38,13 @@ impl Member {
         kill(&self.process, signal);
         self.process.wait().unwrap().code()
     }
+}
+
+/// Returns a command for the binary that receives SIGHUP, even if the tests run under `nohup`.
+pub(super) fn with_default_hang_up() -> Command {
+    let mut command = Command::new("env");
+    command.args(["--default-signal=HUP", BINARY]);
+    command
 }
 
 fn kill(process: &Child, signal: &str) {

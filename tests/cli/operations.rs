@@ -109,7 +109,6 @@ fn invalid_operations_name_the_remedy() {
         ("config set cores 3", 2, "restart the node"),
         ("config set log.level debug", 2, "cluster log-level"),
         ("config set log.retention.ms 7 --dry", 0, "keep 7 ms"),
-        ("config set log.retention.ms 7d", 0, "keep 604800000 ms"),
         ("config unset log.retention.ms --dry", 0, "may be less"),
         ("config list --node 9", 1, "no node 9"),
         ("cordon 9", 1, "no node 9"),

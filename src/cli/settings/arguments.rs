@@ -157,15 +157,14 @@ impl ChangeSettingsArgs {
                 _ => None,
             };
 
-            let changes_nothing = value.is_none() && scope.is_unset(key, &known);
-            if matches!(key, "log.retention.ms" | "log.retention.bytes") && !changes_nothing {
+            if matches!(key, "log.retention.ms" | "log.retention.bytes") {
                 warn_of_retention_change(key, value);
             }
 
             let line = match value {
                 Some(value) if self.dry => format!("Could set {key}={value} for {owner}"),
                 Some(value) => format!("Set {key}={value} for {owner}"),
-                None if changes_nothing => format!("Nothing changes: {key} is not set for {owner}"),
+                None if scope.is_unset(key, &known) => format!("{key} is not set for {owner}"),
                 None if self.dry => format!("Could unset {key} for {owner}"),
                 None => format!("Unset {key} for {owner}"),
             };

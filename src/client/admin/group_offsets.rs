@@ -442,7 +442,8 @@ impl Client {
 
 impl DescribedGroup {
     /// Returns the outcomes that [`Client::delete_offsets`] would have: the coordinator refuses the
-    /// topics that a member reads. The protocol has no request that only checks this.
+    /// topics that a member reads. The protocol has no request that only checks this, so a topic
+    /// that a member subscribes to, but that has no assigned partition yet, is wrongly approved.
     pub fn predict_offset_deletions(&self, partitions: Vec<TopicPartition>) -> PartitionOutcomes {
         let mut outcomes = Vec::new();
         for partition in partitions {

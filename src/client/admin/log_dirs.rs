@@ -38,11 +38,12 @@ impl Client {
     /// # Errors
     /// If the broker cannot be reached, or refuses the request.
     pub async fn describe_log_dirs(&self, node: NodeId) -> Result<Vec<LogDir>, Error> {
-        self.request_log_dirs(node, &DescribeLogDirsRequest { topics: None })
+        let request = DescribeLogDirsRequest { topics: None };
+        self.with_retries(|| self.request_log_dirs(node, &request))
             .await
     }
 
-    /// Returns whether all data directories of a broker are cordoned.
+    /// Returns whether all data directories of a broker are cordoned. It makes a single attempt.
     ///
     /// # Errors
     /// If the broker cannot be reached, or refuses the request.
@@ -59,8 +60,9 @@ impl Client {
         node: NodeId,
         request: &DescribeLogDirsRequest<'_>,
     ) -> Result<Vec<LogDir>, Error> {
-        let attempt = || self.call_node(node, ANY_VERSION, request, Duration::ZERO);
-        let reply = self.with_retries(attempt).await?;
+        let reply = self
+            .call_node(node, ANY_VERSION, request, Duration::ZERO)
+            .await?;
 
         let response: DescribeLogDirsResponse<'_> = reply.decode()?;
         check_code(response.error_code, None, || {
