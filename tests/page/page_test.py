@@ -23,10 +23,10 @@ GROUP = MARKUP + "g" * 150
 FIRST_MS = 1714978800000
 
 
-def start(stack, host, *flags):
+def start(stack, host, *flags, cores=1):
     join = ",".join(f"{other}:{PORT + 2}" for other in HOSTS)
     listen = ["--listen-kafka", f"{host}:{PORT}", "--listen-http", f"{host}:{PORT + 1}", "--listen-native", "off"]
-    serve = [BINARY, "serve", "--data", f"{DIR}/{host}", "--cores", "1", *listen, "--listen-peers", f"{host}:{PORT + 2}"]
+    serve = [BINARY, "serve", "--data", f"{DIR}/{host}", "--cores", str(cores), *listen, "--listen-peers", f"{host}:{PORT + 2}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CORELOG_")}
     with open(f"{DIR}/{host}.log", "wb") as log:
         node = subprocess.Popen([*serve, *flags, "--join", join], stdout=log, stderr=log, env=environment)
