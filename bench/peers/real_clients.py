@@ -6,7 +6,8 @@ consumer gets from it. So no pause is below 10 ms. An event lasts until the node
 
 The clients are SteadyClients.java and steady_clients.py. Each answers a line on its input with four times in ms: for the
 producer and then for the consumer, the longest pause that has ended since the last question, and the longest one that
-has not ended. They exit if a record is refused, or if a consumer skips or repeats an offset.
+has not ended. They exit if a record is refused, if a consumer skips an offset, or if it repeats one without
+having lost its session.
 """
 
 import argparse

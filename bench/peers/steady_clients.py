@@ -57,7 +57,9 @@ def produce(producer: Any, topic: str, every_ms: int, pauses: Pauses) -> None:
 
 def consume(consumer: Any, topic: str, pauses: Pauses) -> None:
     following: dict[int, int] = {}
-    consumer.subscribe([topic])
+    lost: set[int] = set()
+    # If the coordinator hangs, the session times out, and the consumer starts again at its committed offsets.
+    consumer.subscribe([topic], on_lost=lambda _, partitions: lost.update(each.partition for each in partitions))
     while True:
         record = consumer.poll(1)
         if record is None:
@@ -65,8 +67,13 @@ def consume(consumer: Any, topic: str, pauses: Pauses) -> None:
         if record.error():
             raise RuntimeError(f"the consumer got an error: {record.error()}")
         partition, offset = record.partition(), record.offset()
-        if following.get(partition, offset) != offset:
-            raise RuntimeError(f"partition {partition}: offset {offset} instead of {following[partition]}")
+        expected = following.get(partition, offset)
+        if offset < expected and partition in lost:
+            sys.stderr.write(f"REPEAT in partition {partition}: {expected - offset} records\n")
+        elif offset != expected:
+            raise RuntimeError(f"partition {partition}: offset {offset} instead of {expected}")
+
+        lost.discard(partition)
         following[partition] = offset + 1
         pauses.note(partition)
 
