@@ -87,8 +87,14 @@ fn broker_settings_are_set_with_units_and_unset() {
         "OK"
     );
     assert!(!is_listed("cluster config list"));
-    config("unset log.roll.ms", "log.roll.ms is not set for all nodes");
-    config("unset log.roll.ms --node 1 --dry", "is not set for node 1");
+    config(
+        "unset log.roll.ms",
+        "log.roll.ms is already unset for all nodes",
+    );
+    config(
+        "unset log.roll.ms --node 1 --dry",
+        "is already unset for node 1",
+    );
 }
 
 #[test]

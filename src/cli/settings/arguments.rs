@@ -164,7 +164,9 @@ impl ChangeSettingsArgs {
             let line = match value {
                 Some(value) if self.dry => format!("Could set {key}={value} for {owner}"),
                 Some(value) => format!("Set {key}={value} for {owner}"),
-                None if scope.is_unset(key, &known) => format!("{key} is not set for {owner}"),
+                None if scope.is_unset(key, &known) => {
+                    format!("{key} is already unset for {owner}")
+                }
                 None if self.dry => format!("Could unset {key} for {owner}"),
                 None => format!("Unset {key} for {owner}"),
             };
