@@ -17,6 +17,7 @@ use crate::output::print::print;
 use crate::output::screen::short_timeout_options;
 use crate::output::terminal::{abbreviate_list, pluralize};
 use crate::process::runtime::run;
+use crate::values::nodes::is_unreachable;
 use crate::values::offsets::wall_clock_now;
 
 /// The pause between two polls of `--watch`.
@@ -230,9 +231,7 @@ fn unhealthy_reasons(health: &ClusterHealth, now: Option<TimestampMs>) -> Vec<St
     let mut out_of_sync: BTreeMap<(i32, bool), Vec<OutOfSyncSince<'_>>> = BTreeMap::new();
     for partition in &health.unhealthy_partitions {
         for replica in &partition.out_of_sync {
-            let is_unreachable =
-                |node: &corelog_client::NodeHealth| node.node == replica.node && !node.is_reachable;
-            if !health.nodes.iter().any(is_unreachable)
+            if !is_unreachable(health, replica.node)
                 && !is_explained_by_problem(health, partition, replica.node)
             {
                 let key = (replica.node.0, replica.has_lost_state);

@@ -16,7 +16,7 @@ use crate::connection::flags::CommonArgs;
 use crate::output::error::CommandError;
 use crate::output::print::{print, print_json};
 use crate::output::terminal::{format_table, pluralize};
-use crate::values::nodes::{find_node, format_node_ids, node_ids_to_json};
+use crate::values::nodes::{find_node, format_node_ids, is_unreachable, node_ids_to_json};
 use crate::values::selection::parse_topic_partition;
 
 const NO_MOVES: &str = "no partition moves\n";
@@ -219,11 +219,8 @@ async fn cancel_moves(client: &Client, partitions: &[TopicPartition]) -> Partiti
 /// Returns what blocks a reassignment, if that is visible: an unreachable target node, or a missing
 /// leader.
 pub(super) fn move_blocker(reassignment: &PartitionMove, health: &ClusterHealth) -> Option<String> {
-    let is_unreachable = |node: &&NodeId| {
-        let mut nodes = health.nodes.iter();
-        nodes.any(|status| status.node == **node && !status.is_reachable)
-    };
-    if let Some(node) = reassignment.adding.iter().find(is_unreachable) {
+    let mut adding = reassignment.adding.iter();
+    if let Some(node) = adding.find(|node| is_unreachable(health, **node)) {
         return Some(format!("waits for node {node}, which can't be reached"));
     }
 

@@ -15,7 +15,7 @@ use crate::output::error::CommandError;
 use crate::output::print::print_stderr;
 use crate::output::terminal::{escape_line, pluralize};
 use crate::values::names::parse_list_item;
-use crate::values::nodes::{find_node, format_node_ids, node_ids_to_json};
+use crate::values::nodes::{find_node, format_node_ids, is_unreachable, node_ids_to_json};
 use crate::values::selection::parse_partition_index;
 
 /// Move the replicas of partitions to other nodes, while clients continue.
@@ -190,11 +190,8 @@ impl PlannedMove {
             }
         }
 
-        let is_unreachable = |node: &NodeId| {
-            let mut nodes = health.nodes.iter();
-            nodes.any(|status| status.node == *node && !status.is_reachable)
-        };
-        let unreachable = Vec::from_iter(self.after.iter().copied().filter(is_unreachable));
+        let mut unreachable = self.after.clone();
+        unreachable.retain(|node| is_unreachable(health, *node));
         if let Some(node) = unreachable.first()
             && 2 * unreachable.len() >= self.after.len()
         {

@@ -16,6 +16,12 @@ pub(crate) fn find_node(health: &ClusterHealth, id: NodeId) -> Result<&NodeHealt
     })
 }
 
+/// Returns whether `health` lists this node as unreachable.
+pub(crate) fn is_unreachable(health: &ClusterHealth, id: NodeId) -> bool {
+    let mut nodes = health.nodes.iter();
+    nodes.any(|status| status.node == id && !status.is_reachable)
+}
+
 /// Joins node ids with commas, or returns `-` if there are none.
 pub(crate) fn format_node_ids(nodes: &[NodeId]) -> String {
     let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
