@@ -42,11 +42,8 @@ class Node:
 
     def written_bytes(self):
         """That it wrote directly, or made dirty in the page cache. The file system's own writes are not among them."""
-        return self.io_counter("write_bytes")
-
-    def io_counter(self, name):
         with open(f"/proc/{self.process.pid}/io") as file:
-            return next(int(line.split()[1]) for line in file if line.startswith(name))
+            return next(int(line.split()[1]) for line in file if line.startswith("write_bytes"))
 
     def stored_bytes(self):
         """Without journals, which keep their size when a topic is deleted."""
