@@ -62,13 +62,7 @@ pub(crate) fn partition_status(
     }
 
     // An operator takes 0 for "everything is in the bucket", so this is never a cached value.
-    let uploaded_end = state.map_or(partition.local_start(), TierState::uploaded_end);
-    let pending_bytes = if settings.is_enabled {
-        let pending = uploaded_end.max(partition.local_start())..partition.high_watermark();
-        log.estimate_bytes(group, pending)
-    } else {
-        0
-    };
+    let pending_bytes = log.estimate_bytes(group, replica.offsets_awaiting_upload());
 
     let no_progress = TierProgress::default();
     let progress = replica.tier_progress().unwrap_or(&no_progress);
@@ -78,7 +72,7 @@ pub(crate) fn partition_status(
         leader_epoch,
         start: partition.visible_start(),
         local_start: partition.local_start(),
-        uploaded_end,
+        uploaded_end: state.map_or(partition.local_start(), TierState::uploaded_end),
         high_watermark: partition.high_watermark(),
         local_bytes: log.group_stats(group).unwrap_or_default().bytes,
         remote_bytes: state.map_or(0, TierState::retained_bytes),

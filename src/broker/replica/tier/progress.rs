@@ -1,5 +1,6 @@
 //! How far a leader's uploads are behind, and why.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, Offset};
@@ -135,6 +136,19 @@ impl Replica {
     pub(crate) fn tier_progress(&self) -> Option<&TierProgress> {
         self.partition.leading_epoch()?;
         self.tiering.progress.as_deref()
+    }
+
+    /// Returns the offsets that should be uploaded, and that the committed tier state doesn't name.
+    pub(crate) fn offsets_awaiting_upload(&self) -> Range<Offset> {
+        let end = self.partition.high_watermark();
+        if !self.assignment.settings.tiering.is_enabled {
+            return end..end;
+        }
+
+        let local_start = self.partition.local_start();
+        let state = self.partition.tier_state();
+        let uploaded_end = state.map_or(local_start, TierState::uploaded_end);
+        uploaded_end.max(local_start)..end
     }
 
     /// Returns the losses that this replica has found as leader, and those in its tier state.

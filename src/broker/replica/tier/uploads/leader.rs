@@ -375,7 +375,7 @@ impl UploadingLeader<'_, '_> {
         }
 
         let objects_end = self.objects_end();
-        let waiting = self.waiting_offsets();
+        let waiting = self.replica.offsets_awaiting_upload();
         let uploads = &mut *self.uploads;
         if let Some((failed_offset, ..)) = uploads.read_failure
             && failed_offset != objects_end
@@ -421,16 +421,6 @@ impl UploadingLeader<'_, '_> {
             None => self.state().uploaded_end(),
         };
         end.max(self.replica.partition.local_start())
-    }
-
-    /// Returns the offsets that should be uploaded, and that the committed state doesn't name.
-    fn waiting_offsets(&self) -> Range<Offset> {
-        let partition = &self.replica.partition;
-        let end = partition.high_watermark();
-        if !self.replica.assignment.settings.tiering.is_enabled {
-            return end..end;
-        }
-        self.state().uploaded_end().max(partition.local_start())..end
     }
 
     fn is_object_due(&self) -> bool {
@@ -493,7 +483,7 @@ impl UploadingLeader<'_, '_> {
 
     /// Returns the age of the oldest record that waits for its upload.
     fn backlog_age(&self) -> Duration {
-        let waiting = self.waiting_offsets();
+        let waiting = self.replica.offsets_awaiting_upload();
         if waiting.is_empty() {
             return Duration::ZERO;
         }
