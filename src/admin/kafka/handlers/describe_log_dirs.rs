@@ -36,7 +36,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .space(Path::new(&directory))
         .await
         .ok();
-    let (sizes, error_code) = match call.context.broker.partition_sizes().await {
+
+    // Tools that want only the space or the cordon name no partition. No core need work for them.
+    let sizes = if requested.as_ref().is_some_and(BTreeSet::is_empty) {
+        Ok(Vec::new())
+    } else {
+        call.context.broker.partition_sizes().await
+    };
+    let (sizes, error_code) = match sizes {
         Ok(sizes) => (sizes, ErrorCode::NONE),
         Err(error) => (Vec::new(), broker_error_code(&error)),
     };
