@@ -1,7 +1,8 @@
 //! The content of suite.json, from which all tables and charts of a suite are drawn.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ const SUITE_FORMAT: u32 = 1;
 const FULL_DURATION_SHARE_MIN: f64 = 0.99;
 /// The steal above which a p99 may show the hypervisor instead of the broker.
 const STEAL_PERCENT_MAX: f64 = 1.0;
-/// The condition that states whether the generator reached the cluster over loopback.
+/// The condition that states whether the generator reached the cluster over loopback. It does so
+/// for each address of its own machine.
 const ON_LOOPBACK: &str = "generator: on loopback";
 /// The condition with the niceness of the generator's producing threads.
 const NICENESS: &str = "generator: niceness";
@@ -116,7 +118,7 @@ impl SuiteResult {
         let on_loopback = if settings
             .bootstrap
             .iter()
-            .any(|address| is_loopback(address))
+            .any(|address| names_this_machine(address))
         {
             "yes"
         } else {
@@ -385,12 +387,23 @@ impl CatchUpResult {
     }
 }
 
-/// Returns whether `HOST:PORT` names this machine's loopback interface.
-fn is_loopback(address: &str) -> bool {
-    match address.parse::<SocketAddr>() {
-        Ok(socket) => socket.ip().is_loopback(),
-        Err(_) => address.starts_with("localhost:"),
-    }
+/// Returns whether `HOST:PORT` is an address of this machine.
+pub(super) fn names_this_machine(address: &str) -> bool {
+    let Ok(mut resolved) = address.to_socket_addrs() else {
+        return false;
+    };
+    resolved.any(|target| target.ip().is_loopback() || is_own_source(target).unwrap_or(false))
+}
+
+/// Returns whether the kernel would send to `target` from the same IP address. Sends nothing.
+fn is_own_source(target: SocketAddr) -> io::Result<bool> {
+    let socket = if target.is_ipv4() {
+        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?
+    } else {
+        UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))?
+    };
+    socket.connect(target)?;
+    Ok(socket.local_addr()?.ip() == socket.peer_addr()?.ip())
 }
 
 /// Returns the last component of `dir`, also for a path such as `.`.

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::comparison::warnings;
 use super::page::{chart_caption, latency_charts};
+use super::result::names_this_machine;
 use super::runner::{deleted_within, is_saturated};
 use crate::payload::BatchTemplate;
 use crate::{ClusterDescription, SuitePlan, SuiteResult, SuiteRun, SuiteSettings};
@@ -177,4 +178,18 @@ fn durability_is_compared_by_its_meaning() {
         warnings(&with("replicas", "1"), &with("replicas", "3")).len(),
         1
     );
+}
+
+#[test]
+fn each_spelling_of_a_local_address_names_this_machine() {
+    for address in [
+        "127.0.0.2:9092",
+        "[::1]:9092",
+        "localhost:9092",
+        "LOCALHOST:9092",
+        "0.0.0.0:9092",
+    ] {
+        assert!(names_this_machine(address), "{address}");
+    }
+    assert!(!names_this_machine("without a port"));
 }
