@@ -39,8 +39,8 @@ pub(super) struct UndrainArgs {
     node: TargetNodeArgs,
 }
 
-/// Move a node's replicas to other nodes, and then remove it from the cluster. Its process can be
-/// stopped once it has left.
+/// Move a node's replicas to other nodes, and then remove it from the cluster. Its process ends
+/// once it has left.
 #[derive(Args)]
 pub(super) struct RemoveNodeArgs {
     #[command(flatten)]
