@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use corelog_base::{ColdSort, NodeId, RaftMember};
+use corelog_base::{ColdSort, NodeId, Offset, RaftMember};
 use corelog_consensus::StateLoss;
 
 use crate::api::{InspectionResult, RemainingReplica};
@@ -35,9 +35,14 @@ impl LeaderlessPartition {
         self.replicas.first()
     }
 
-    /// Whether no replica is left with which the partition could continue.
-    pub fn is_empty(&self) -> bool {
-        self.replicas.is_empty() && self.silent_nodes.is_empty()
+    /// Whether a recovery would start the partition empty: no replica is left, or the best one has
+    /// received nothing yet.
+    pub fn would_start_empty(&self) -> bool {
+        if self.replicas.is_empty() {
+            return self.silent_nodes.is_empty();
+        }
+
+        self.survivor().is_some_and(is_unfilled)
     }
 
     /// Whether the remaining replicas can elect a leader without a forced reconfiguration.
@@ -45,12 +50,10 @@ impl LeaderlessPartition {
     /// This uses the configuration of the voter with the most recent log. A learner may have a
     /// later configuration, but it never campaigns, and it doesn't vote for a shorter log.
     pub fn can_elect(&self) -> bool {
-        let candidates = self.replicas.iter().filter(|remaining| {
-            let configuration = &remaining.configuration;
-            let is_voter = configuration.voters.contains(&remaining.replica)
-                || configuration.outgoing_voters.contains(&remaining.replica);
-            is_voter && self.has_state(remaining)
-        });
+        let candidates = self
+            .replicas
+            .iter()
+            .filter(|remaining| is_voter(remaining) && self.has_state(remaining));
         let Some(best) = candidates.max_by_key(|remaining| remaining.last_entry) else {
             return false;
         };
@@ -106,6 +109,20 @@ impl LeaderlessPartition {
     }
 }
 
+/// Whether a replica votes, according to its own configuration.
+fn is_voter(remaining: &RemainingReplica) -> bool {
+    let configuration = &remaining.configuration;
+    configuration.voters.contains(&remaining.replica)
+        || configuration.outgoing_voters.contains(&remaining.replica)
+}
+
+/// Whether a replica has not begun to receive the partition's records, like the target of a move or
+/// a replica on a new disk. A voter with entries but no records belongs to an empty partition.
+fn is_unfilled(remaining: &RemainingReplica) -> bool {
+    let has_entries = remaining.last_entry.1.0 > 0;
+    !has_entries || !is_voter(remaining) && remaining.offsets.end == Offset(0)
+}
+
 /// Returns what a replica has lost, in the form that the election rule takes.
 pub(crate) fn state_loss_of(remaining: &RemainingReplica, has_state: bool) -> StateLoss {
     match (remaining.is_complete, has_state) {
@@ -128,7 +145,7 @@ pub(crate) fn inspection_at_level_4(remaining: &RemainingReplica) -> InspectionR
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{LogIndex, Offset, Term};
+    use corelog_base::{LogIndex, Term};
     use corelog_consensus::Configuration;
 
     use super::*;
@@ -171,6 +188,31 @@ mod tests {
         check(&[1], &[2], None);
         check(&[1, 2], &[], None);
         check(&[], &[], None);
+    }
+
+    #[test]
+    fn a_survivor_that_has_received_nothing_would_start_the_partition_empty() {
+        let voter = 1;
+        let learner = 4;
+        for (id, last_index, log_end, expected) in [
+            (voter, 0, 0, true),
+            (voter, 1, 0, false),
+            (voter, 9, 9, false),
+            (learner, 0, 0, true),
+            (learner, 1, 0, true),
+            (learner, 2, 5, false),
+        ] {
+            let partition = LeaderlessPartition {
+                replicas: vec![RemainingReplica {
+                    last_entry: (Term(1), LogIndex(last_index)),
+                    offsets: Offset(0)..Offset(log_end),
+                    ..replica(id)
+                }],
+                ids_with_state: vec![id],
+                ..LeaderlessPartition::default()
+            };
+            assert_eq!(partition.would_start_empty(), expected, "{partition:?}");
+        }
     }
 
     #[test]

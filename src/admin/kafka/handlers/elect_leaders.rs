@@ -24,7 +24,7 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// corelog's election type that only reports which replica an unclean election would keep.
 const UNCLEAN_DRY_RUN: i8 = 100;
-/// corelog's election type that restarts a partition empty if none of its replicas is left.
+/// corelog's election type that restarts a partition empty if no replica with records is left.
 const START_EMPTY: i8 = 101;
 
 /// The upper bound on the timeout that a request may specify.
@@ -289,9 +289,12 @@ async fn elect_unclean(
     }
 
     let survivor = remaining.survivor();
-    if !(election_type == UNCLEAN && survivor.is_some()
-        || election_type == START_EMPTY && remaining.is_empty())
-    {
+    let is_permitted = if remaining.would_start_empty() {
+        election_type == START_EMPTY
+    } else {
+        election_type == UNCLEAN && survivor.is_some()
+    };
+    if !is_permitted {
         let continues_at = broker.offset_after_recovery(key, survivor, options.numbering);
         return report_without_election(&remaining, continues_at);
     }
@@ -338,7 +341,7 @@ fn report_without_election(
     remaining: &LeaderlessPartition,
     continues_at: Option<Offset>,
 ) -> ElectionOutcome {
-    let needs_recovery = remaining.survivor().is_some() || remaining.is_empty();
+    let needs_recovery = remaining.survivor().is_some() || remaining.would_start_empty();
     ElectionOutcome {
         continues_at: if needs_recovery { continues_at } else { None },
         error: ApiError::new(
@@ -444,7 +447,10 @@ async fn verify_survivor(
 
 /// Classifies what a leaderless partition needs to get a leader.
 fn election_prospect(remaining: &LeaderlessPartition) -> RecoveryProspect {
-    match (remaining.silent_nodes.is_empty(), remaining.is_empty()) {
+    match (
+        remaining.silent_nodes.is_empty(),
+        remaining.would_start_empty(),
+    ) {
         _ if remaining.can_elect() => RecoveryProspect::CanElect,
         (false, _) => RecoveryProspect::AwaitsReport,
         (true, true) => RecoveryProspect::NoReplica,
@@ -474,15 +480,18 @@ fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
         .map(ToString::to_string)
         .collect();
     let lost = lost.join(", ");
+    // A reconfiguration may have stopped halfway without any node being lost.
+    let lost = if lost.is_empty() { "none" } else { &lost };
     let Some(survivor) = remaining.replicas.first() else {
         return format!("no replica is left, so it would start empty; lost: {lost}");
     };
+    if remaining.would_start_empty() {
+        return format!("no replica with records is left, so it would start empty; lost: {lost}");
+    }
 
     let node = survivor.replica.node;
     let start = survivor.offsets.start;
     let end = survivor.offsets.end;
-    // A reconfiguration may have stopped halfway without any node being lost.
-    let lost = if lost.is_empty() { "none" } else { &lost };
     format!("node {node} has offsets {start} to {end}; lost: {lost}")
 }
 
