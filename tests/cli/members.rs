@@ -101,7 +101,7 @@ fn a_member_under_nohup_outlives_its_terminal() {
 }
 
 #[test]
-fn a_dry_deletion_of_offsets_is_refused_like_a_real_one() {
+fn a_dry_change_of_offsets_is_refused_like_a_real_one() {
     let broker = broker_with("a\n");
     let mut member = Member::start(&broker, &[]);
     member.line();
@@ -111,6 +111,11 @@ fn a_dry_deletion_of_offsets_is_refused_like_a_real_one() {
         let delete = |group| format!("group offset-delete {group} -t t{flag}");
         cli.check(&delete("g"), 1, "GROUP_SUBSCRIBED_TO_TOPIC");
         cli.check(&delete("nobody"), 1, "nobody");
+        cli.check(
+            &format!("group seek g -t t --to start{flag}"),
+            1,
+            "stop them first",
+        );
     }
     assert_eq!(member.end_by("-TERM"), Some(0));
 }

@@ -215,6 +215,10 @@ fn nodes_are_cordoned_and_leaders_elected_also_while_a_node_is_down() {
     cli.check("topic create t -p 1 -r 1", 0, "");
     cluster("partitions move t -p 0:3 --dry", 1, "uncordon 3");
     cluster("partitions move t -p 0:3", 1, "cordoned");
+    let by_name = format!("cordoned.log.dirs={}", nodes[2].data().display());
+    cluster(&format!("config set {by_name} --node 3"), 0, "Set");
+    cli.until("cluster config get cordoned.log.dirs", 0, &by_name);
+    cluster("partitions move t -p 0:3 --dry", 1, "uncordon 3");
     cluster("uncordon 3", 0, "not cordoned");
 
     cluster("partitions move t -p 0:1,3", 2, "--force");
@@ -259,4 +263,62 @@ fn nodes_are_cordoned_and_leaders_elected_also_while_a_node_is_down() {
         "new records start at offset",
     );
     cli.until("consume t -n 1", 0, "kept");
+}
+
+#[test]
+fn an_unclean_election_does_not_choose_the_empty_target_of_a_move() {
+    let (mut nodes, _, _) = cluster(3);
+    nodes.sort_by_key(|node| node.identity().1);
+    let address = nodes[0].kafka();
+    let cli = Operator(&address);
+    let cluster = |line: &str, code, text| cli.until(&format!("cluster {line}"), code, text);
+    until_healthy(&address);
+    cli.check("topic create t -p 1 -r 1", 0, "");
+    cluster("partitions move t -p 0:3", 0, "");
+    cli.until_replicas(&[3]);
+    assert_eq!(run(&address, &words("produce t"), "only on 3\n").0, 0);
+
+    nodes[2].kill();
+    cluster("recover", 0, "no replica is left");
+    cluster("partitions move t -p 0:1", 0, "from 3 to 1");
+    cluster("recover", 0, "no replica with records is left");
+    for flag in [" --dry", ""] {
+        let elect = format!("cluster partitions elect t --unclean --lost 3{flag}");
+        cli.check(&elect, 1, "it would start empty");
+    }
+
+    cluster("recover --lost 3", 0, "have leaders again");
+    assert_eq!(run(&address, &words("produce t"), "new\n").0, 0);
+    cli.until("consume t -n 1", 0, "new");
+}
+
+#[test]
+fn a_dry_unclean_election_needs_the_controller_quorum() {
+    let (mut nodes, _, _) = cluster(3);
+    nodes.sort_by_key(|node| node.identity().1);
+    let address = nodes[0].kafka();
+    let cli = Operator(&address);
+    until_healthy(&address);
+    cli.check("topic create t -p 1 -r 3", 0, "");
+    assert_eq!(run(&address, &words("produce t"), "a\n").0, 0);
+
+    nodes[1].kill();
+    nodes[2].kill();
+
+    cli.until("cluster health", 1, "the controller quorum is lost");
+    cli.until("cluster recover", 0, "t:0");
+    let elect = "cluster partitions elect t --unclean --lost 2,3 --dry";
+    cli.until(elect, 1, "partition 0: the controller quorum is lost");
+}
+
+#[test]
+fn a_dry_trim_of_a_compacted_topic_is_refused_like_a_real_one() {
+    let broker = Broker::start();
+    let cli = Operator(&broker.address);
+    cli.check("topic create t -p 1 -c cleanup.policy=compact", 0, "");
+    cli.check("topic trim t -o end", 1, "POLICY_VIOLATION");
+    cli.check("topic trim t -o end --dry", 1, "cleanup.policy=compact");
+
+    cli.check("topic alter t -s cleanup.policy=compact,delete", 0, "");
+    cli.check("topic trim t -o end --dry", 0, "would be deleted");
 }

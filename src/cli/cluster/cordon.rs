@@ -73,13 +73,18 @@ impl CordonArgs {
     }
 }
 
-/// Returns the nodes that `cluster cordon` has cordoned.
+/// Returns the cordoned nodes. A node has one data directory, so any entry cordons it.
 pub(super) async fn fetch_cordoned_nodes(client: &Client) -> Result<Vec<NodeId>, CommandError> {
     let scope = SettingsScope::resolve(client, &SettingsOwner::Cluster).await?;
     let listing = scope.read().await?;
     Ok(listing
         .rows_of(CORDONED_DIRS)
-        .filter(|row| row.entry.value.as_deref() == Some(ALL_DIRS))
+        .filter(|row| {
+            row.entry
+                .value
+                .as_ref()
+                .is_some_and(|dirs| !dirs.is_empty())
+        })
         .flat_map(|row| row.nodes.clone())
         .collect())
 }

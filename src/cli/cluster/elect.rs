@@ -12,7 +12,8 @@ use serde_json::json;
 use super::partition_report::PartitionReport;
 use super::partition_selection::PartitionSelectionArgs;
 use super::recover::{
-    check_losses_accepted, print_restore_advice, recover_partition, validate_lost_nodes,
+    check_controller_quorum, check_losses_accepted, print_restore_advice, recover_partition,
+    validate_lost_nodes,
 };
 use crate::connection::flags::CommonArgs;
 use crate::output::error::CommandError;
@@ -170,6 +171,7 @@ impl ElectArgs {
         if let Some(remains) = remains {
             check_can_force(remains)?;
             let health = client.health().await?;
+            check_controller_quorum(&health)?;
             validate_lost_nodes(&self.lost, &health, offline).map_err(CommandError::refused)?;
             check_losses_accepted(&self.lost, remains).map_err(CommandError::refused)?;
         }

@@ -56,9 +56,7 @@ impl RecoverArgs {
             .iter()
             .find(|finding| finding.kind == NO_CONTROLLER);
         if !self.lost.is_empty() {
-            if let Some(problem) = no_quorum {
-                return Err(CommandError::refused(problem.message.clone()));
-            }
+            check_controller_quorum(&health)?;
             validate_lost_nodes(&self.lost, &health, &offline).map_err(CommandError::refused)?;
         }
 
@@ -140,6 +138,15 @@ impl RecoverArgs {
                  min.insync.replicas: 'corelog cluster health' lists them. If you use transactions, run 'corelog txn list --hanging'.\n",
             )
         }
+    }
+}
+
+/// Fails if the controller quorum is lost, because only the controller can force a leader.
+pub(super) fn check_controller_quorum(health: &ClusterHealth) -> Result<(), CommandError> {
+    let mut problems = health.problems.iter();
+    match problems.find(|finding| finding.kind == QUORUM_LOST) {
+        Some(problem) => Err(CommandError::refused(problem.message.clone())),
+        None => Ok(()),
     }
 }
 

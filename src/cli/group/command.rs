@@ -200,6 +200,9 @@ impl SeekGroupArgs {
     async fn run(self) -> Result<(), CommandError> {
         let client = self.common.connect().await?;
         let described = client.describe_group(&self.group).await?;
+        if self.dry {
+            check_no_members(&self.group, &described, "stop them first")?;
+        }
         let committed = fetch_group_offsets(&client, &self.group, &described).await?;
 
         let partitions = self.select_partitions(&client, &committed).await?;

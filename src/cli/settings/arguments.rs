@@ -190,7 +190,7 @@ fn warn_of_retention_change(key: &str, value: Option<&str>) {
             format!("{value} {}", key.trim_start_matches("log.retention."))
         }
         Some(value) => value.to_owned(),
-        None => "what the nodes' files or the default say, which may be less".to_owned(),
+        None => "what the remaining settings or the default say, which may be less".to_owned(),
     };
     print_stderr(&format!(
         "corelog: note: with this change, topics without their own retention keep {}",

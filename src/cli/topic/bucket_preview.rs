@@ -18,7 +18,7 @@ use crate::values::offsets::wall_clock_now;
 const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 const RETENTION_MS: &str = "retention.ms";
 const RETENTION_BYTES: &str = "retention.bytes";
-const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(super) const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// The offsets at which the partitions of a tiered topic would start.
 struct BucketPreview<'a> {
@@ -252,7 +252,8 @@ impl<'a> BucketPreview<'a> {
     }
 }
 
-async fn current_value(client: &Client, topic: &str, key: &str) -> Option<String> {
+/// Returns the effective value of a topic's setting, or `None` if it can't be read.
+pub(super) async fn current_value(client: &Client, topic: &str, key: &str) -> Option<String> {
     client
         .topics_setting(&[topic], key)
         .await

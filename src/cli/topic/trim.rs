@@ -4,7 +4,7 @@ use clap::Args;
 use corelog_client::{Client, Error, Isolation, TopicPartition};
 use serde_json::json;
 
-use super::bucket_preview;
+use super::bucket_preview::{self, CLEANUP_POLICY, current_value};
 use crate::connection::flags::CommonArgs;
 use crate::connection::metadata::fetch_topics;
 use crate::output::error::{CommandError, check_failures};
@@ -46,6 +46,7 @@ impl TrimTopicArgs {
             .resolve(&client, &partitions, Isolation::Uncommitted);
 
         let starts = if self.dry {
+            check_cleanup_policy(&client, &self.topic).await?;
             let targets = targets.await?;
             let new_starts = targets
                 .iter()
@@ -101,6 +102,16 @@ async fn trim_partitions(client: &Client, targets: Vec<ResolvedOffset>) -> TrimR
         (partition, deleted.map(|deleted| deleted.log_start.0))
     };
     trimmed.map(start).collect()
+}
+
+/// Fails if the topic's cleanup policy forbids a trim. Passes if the user may not read the policy.
+async fn check_cleanup_policy(client: &Client, topic: &str) -> Result<(), CommandError> {
+    match current_value(client, topic, CLEANUP_POLICY).await {
+        Some(policy) if !policy.contains("delete") => Err(CommandError::refused(format!(
+            "the topic has {CLEANUP_POLICY}={policy}, and a trim needs a policy with 'delete'"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Computes the results of [`trim_partitions`] for `--dry`, and prints how many offsets it would
