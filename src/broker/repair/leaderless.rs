@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use corelog_base::{ColdSort, NodeId, Offset, RaftMember};
+use corelog_base::{ColdSort, NodeId, RaftMember};
 use corelog_consensus::StateLoss;
 
 use crate::api::{InspectionResult, RemainingReplica};
@@ -35,14 +35,14 @@ impl LeaderlessPartition {
         self.replicas.first()
     }
 
-    /// Whether a recovery would start the partition empty: no replica is left, or the best one has
-    /// received nothing yet.
+    /// Whether a recovery would start the partition empty: no replica is left, or nodes are lost
+    /// and the best replica has received nothing yet.
     pub fn would_start_empty(&self) -> bool {
         if self.replicas.is_empty() {
             return self.silent_nodes.is_empty();
         }
 
-        self.survivor().is_some_and(is_unfilled)
+        !self.lost_nodes.is_empty() && self.survivor().is_some_and(is_unfilled)
     }
 
     /// Whether the remaining replicas can elect a leader without a forced reconfiguration.
@@ -87,9 +87,14 @@ impl LeaderlessPartition {
         &mut self,
         mut responses: Vec<(RemainingReplica, InspectionResult)>,
     ) {
+        let corrupt = responses.iter().filter(|(_, report)| report.is_corrupt);
+        let corrupt_end = corrupt.map(|(remaining, _)| remaining.offsets.end).max();
+
         responses.cold_sort_by_key(|(remaining, report)| {
-            // An empty replica comes last: a new disk is intact only because it has nothing.
-            let is_empty = remaining.last_entry.1.0 == 0;
+            // An empty replica comes last: it is intact only because it has nothing. One that has
+            // only a log start keeps its rank unless a corrupt replica has records after that.
+            let is_empty = !has_entries(remaining)
+                || is_unfilled(remaining) && Some(remaining.offsets.end) < corrupt_end;
             let most_recent = Reverse((remaining.last_entry, report.has_state));
             (is_empty, report.is_corrupt, most_recent)
         });
@@ -116,11 +121,17 @@ fn is_voter(remaining: &RemainingReplica) -> bool {
         || configuration.outgoing_voters.contains(&remaining.replica)
 }
 
+fn has_entries(remaining: &RemainingReplica) -> bool {
+    remaining.last_entry.1.0 > 0
+}
+
 /// Whether a replica has not begun to receive the partition's records, like the target of a move or
-/// a replica on a new disk. A voter with entries but no records belongs to an empty partition.
+/// a replica on a new disk.
+///
+/// A voter that has entries but no records doesn't count. It may have lagged, but it looks like a
+/// replica of an empty partition, which Kafka's tools must be able to elect.
 fn is_unfilled(remaining: &RemainingReplica) -> bool {
-    let has_entries = remaining.last_entry.1.0 > 0;
-    !has_entries || !is_voter(remaining) && remaining.offsets.end == Offset(0)
+    !has_entries(remaining) || !is_voter(remaining) && remaining.offsets.is_empty()
 }
 
 /// Returns what a replica has lost, in the form that the election rule takes.
@@ -145,7 +156,7 @@ pub(crate) fn inspection_at_level_4(remaining: &RemainingReplica) -> InspectionR
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{LogIndex, Term};
+    use corelog_base::{LogIndex, Offset, Term};
     use corelog_consensus::Configuration;
 
     use super::*;
@@ -194,25 +205,50 @@ mod tests {
     fn a_survivor_that_has_received_nothing_would_start_the_partition_empty() {
         let voter = 1;
         let learner = 4;
-        for (id, last_index, log_end, expected) in [
-            (voter, 0, 0, true),
-            (voter, 1, 0, false),
-            (voter, 9, 9, false),
-            (learner, 0, 0, true),
-            (learner, 1, 0, true),
-            (learner, 2, 5, false),
+        for (id, last_index, offsets, expected) in [
+            (voter, 0, 0..0, true),
+            (voter, 1, 0..0, false),
+            (voter, 9, 0..9, false),
+            (learner, 0, 0..0, true),
+            (learner, 1, 0..0, true),
+            (learner, 7, 100..100, true),
+            (learner, 2, 0..5, false),
         ] {
-            let partition = LeaderlessPartition {
+            let mut partition = LeaderlessPartition {
                 replicas: vec![RemainingReplica {
                     last_entry: (Term(1), LogIndex(last_index)),
-                    offsets: Offset(0)..Offset(log_end),
+                    offsets: Offset(offsets.start)..Offset(offsets.end),
                     ..replica(id)
                 }],
+                lost_nodes: vec![NodeId(3)],
                 ids_with_state: vec![id],
                 ..LeaderlessPartition::default()
             };
             assert_eq!(partition.would_start_empty(), expected, "{partition:?}");
+
+            // Only an unclean election can end this state, and it gives nothing up.
+            partition.lost_nodes.clear();
+            assert!(!partition.would_start_empty(), "{partition:?}");
         }
+    }
+
+    #[test]
+    fn a_corrupt_replica_with_records_outranks_an_unfilled_one() {
+        let unfilled = RemainingReplica {
+            last_entry: (Term(1), LogIndex(2)),
+            offsets: Offset(2)..Offset(2),
+            ..replica(4)
+        };
+        let intact = inspection_at_level_4(&unfilled);
+        let corrupt = InspectionResult {
+            is_corrupt: true,
+            ..inspection_at_level_4(&replica(1))
+        };
+
+        let mut partition = LeaderlessPartition::default();
+        partition.rank_replicas(vec![(unfilled, intact), (replica(1), corrupt)]);
+
+        assert_eq!(partition.replicas[0].replica.id, 1);
     }
 
     #[test]

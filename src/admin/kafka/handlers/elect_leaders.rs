@@ -480,8 +480,6 @@ fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
         .map(ToString::to_string)
         .collect();
     let lost = lost.join(", ");
-    // A reconfiguration may have stopped halfway without any node being lost.
-    let lost = if lost.is_empty() { "none" } else { &lost };
     let Some(survivor) = remaining.replicas.first() else {
         return format!("no replica is left, so it would start empty; lost: {lost}");
     };
@@ -492,6 +490,8 @@ fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
     let node = survivor.replica.node;
     let start = survivor.offsets.start;
     let end = survivor.offsets.end;
+    // A reconfiguration may have stopped halfway without any node being lost.
+    let lost = if lost.is_empty() { "none" } else { &lost };
     format!("node {node} has offsets {start} to {end}; lost: {lost}")
 }
 
