@@ -6,10 +6,11 @@
 use std::io;
 use std::path::Path;
 
-use corelog_base::LogIndex;
+use corelog_base::{GroupId, LogIndex};
 use corelog_rt::{AlignedBuf, File, OpenMode, Shared};
 
 use super::cycle::{CycleData, SettleCycle};
+use super::deletion::SegmentDeletion;
 use super::missing_files::recreate_missing_files;
 use super::reflush::reflush;
 use crate::codec::{round_down, to_u64, to_usize};
@@ -119,10 +120,21 @@ impl SettleJob {
             if self.disk_job.is_paced() && log.with(|state| state.has_hold_waiters(group)) {
                 break;
             }
+            if self.delays_trim(group) {
+                break;
+            }
         }
 
         // Entries may remain, so queue the group again behind the others.
         log.with(|state| state.request_settle(group));
+    }
+
+    /// Whether the settler would trim the group as soon as this job ends. On a slow disk, a job's
+    /// cycles can take many seconds, in which the group would only grow.
+    fn delays_trim(&self, group: GroupId) -> bool {
+        let is_background = self.writers.is_some();
+        let is_due = self.log.with(|state| state.is_trim_due(group));
+        is_background && is_due && SegmentDeletion::may_begin(&self.log)
     }
 
     /// Returns how many entries the next cycle may take. The limit grows as settling lags, like the

@@ -123,11 +123,7 @@ impl Settler {
             let group = hold.group();
             if SegmentDeletion::may_begin(&log) {
                 SegmentTrim::new(&log, &hold).run().await;
-            } else if log.with(|state| {
-                state
-                    .group(group)
-                    .is_ok_and(|group_state| group_state.segments.is_trim_due())
-            }) {
+            } else if log.with(|state| state.is_trim_due(group)) {
                 postponed_trims.with(|groups| {
                     if !groups.contains(&group) {
                         groups.push_back(group);

@@ -65,6 +65,12 @@ impl LogState {
         true
     }
 
+    /// Whether a group has segments below its flushed log start that wait for their deletion.
+    pub(crate) fn is_trim_due(&self, group: GroupId) -> bool {
+        self.group(group)
+            .is_ok_and(|group_state| group_state.segments.is_trim_due())
+    }
+
     /// Records that a log start is durable, and queues the deletion of the segments below it.
     pub(crate) fn apply_flushed_start(&mut self, group: GroupId, start: LogStart) {
         // The group may have been removed meanwhile, and created again. Or a snapshot may have

@@ -7,6 +7,7 @@ mod headroom;
 mod sectors;
 mod stage;
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -162,6 +163,57 @@ fn a_log_start_survives_with_what_it_follows() {
             }
         });
     }
+}
+
+/// On a slow disk, a backlog keeps settling busy for many segments. A trim runs between them.
+#[test]
+fn a_trim_does_not_wait_for_a_backlog_to_settle() {
+    run(1, |stage, _| async move {
+        let options = LogOptions {
+            settle_bytes: 32 << 10,
+            ..options(8)
+        };
+        let life = stage.open(options, FIRST, FIRST).await;
+        life.create(Durability::Disk);
+        let config = GroupConfig {
+            segment_bytes_max: 64 << 10,
+            ..GroupConfig::default()
+        };
+        life.log.configure(GROUP, config);
+
+        let segment_paths = || {
+            let files = stage.host.disk(|disk| disk.files()).into_iter();
+            let paths = files.map(|(path, _)| path);
+            BTreeSet::from_iter(paths.filter(|path| path.extension().is_some_and(|e| e == "log")))
+        };
+        life.append(1, 8, 20 * KIB);
+        stage.driver.sleep(Duration::from_secs(1)).await;
+        let last = life.log.last_position(GROUP).unwrap();
+        let oldest = segment_paths().pop_first().unwrap();
+
+        stage.host.disk(|disk| {
+            disk.latency_max = Some(Duration::from_micros(100));
+            disk.faults.slowness = 1000;
+        });
+        life.append(1, 60, 20 * KIB);
+        let count_before_backlog = segment_paths().len();
+        while segment_paths().len() == count_before_backlog {
+            stage.driver.sleep(Duration::from_millis(10)).await;
+        }
+
+        let start = LogStart {
+            index: last.index.next(),
+            term_before: last.term,
+            offset: last.next_offset,
+        };
+        life.log.advance_log_start(GROUP, start);
+        let before = segment_paths();
+        while segment_paths().contains(&oldest) {
+            let new_count = segment_paths().difference(&before).count();
+            assert!(new_count <= 1, "{new_count} segments began before the trim");
+            stage.driver.sleep(Duration::from_millis(10)).await;
+        }
+    });
 }
 
 /// An entry that was appended with a flush is reported once it is flushed, even if the durability
