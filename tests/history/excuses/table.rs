@@ -60,6 +60,10 @@ super::row::define_excuses! {
         waives: "A read or a start of a log fails while its disk fails operations.",
         manual: "An error of the disk can also fail a read or a start.",
     }
+    LateCleanupOnSlowDisk {
+        waives: "A replica exceeds its bound on disk space while its own disk is slow.",
+        manual: "A slow or full disk may delete and compact later than the others.",
+    }
 
     // The workloads `unguarded` and `mirror`.
     PermittedDeletion {

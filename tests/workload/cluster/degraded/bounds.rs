@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use corelog_history::excuses::Excuse;
 use corelog_rt::Shared;
 
 use super::victim::Victim;
@@ -60,11 +61,18 @@ pub(super) async fn watch_disks(
         .collect();
     // Keyed by node id and directory.
     let mut last_within_bound: BTreeMap<(i32, String), Monotonic> = BTreeMap::new();
+    // The last time at which the victim's disk was slow, with the victim's id.
+    let mut last_slow = None;
 
     loop {
         cx.rt.sleep(DISK_CHECK_INTERVAL).await;
         let now = cx.rt.now();
         for node in &cx.nodes {
+            if victim.has_slow_disk(node) {
+                Excuse::LateCleanupOnSlowDisk.count_applied();
+                last_slow = Some((node.id, now));
+            }
+
             for (dir, bytes) in bytes_by_dir(node) {
                 let is_compacted = compacted_topics.iter().any(|topic| dir.contains(topic));
                 let (bytes_max, delay_max) = if dir.starts_with("journal") {
@@ -87,13 +95,22 @@ pub(super) async fn watch_disks(
                     *since = now;
                 }
 
+                if now.since(*since) <= delay_max {
+                    continue;
+                }
+
+                // One operation of a slow disk can take 40 s. So the delay of its replicas counts
+                // from the end of the fault.
+                let was_slow =
+                    last_slow.is_some_and(|(id, at)| id == node.id && now.since(at) <= delay_max);
                 assert!(
-                    now.since(*since) <= delay_max,
+                    was_slow && bytes_max == REPLICA_BYTES_MAX,
                     "node {} has {bytes} bytes in {dir} at {:.1} s: {:?}",
                     node.id,
                     now.0 as f64 / 1e9,
                     list_files(node, &dir),
                 );
+                Excuse::LateCleanupOnSlowDisk.count_needed();
             }
         }
     }

@@ -35,6 +35,11 @@ impl Victim {
         node.id == self.node.id && self.is_faulty.get()
     }
 
+    /// Returns whether `node` is the victim and has a slow disk now.
+    pub(super) fn has_slow_disk(&self, node: &ClusterNode) -> bool {
+        self.is_faulty_node(node) && matches!(self.fault, Fault::SlowDisk(..))
+    }
+
     /// Returns whether `node` is the victim and has a slow or full disk now.
     pub(super) fn has_bad_disk(&self, node: &ClusterNode) -> bool {
         self.is_faulty_node(node) && matches!(self.fault, Fault::SlowDisk(..) | Fault::FullDisk(..))
