@@ -42,7 +42,9 @@ impl LeaderlessPartition {
             return self.silent_nodes.is_empty();
         }
 
-        !self.lost_nodes.is_empty() && self.survivor().is_some_and(is_unfilled)
+        let survivor = self.survivor();
+        !self.lost_nodes.is_empty()
+            && survivor.is_some_and(|best| is_unfilled(best, self.has_state(best)))
     }
 
     /// Whether the remaining replicas can elect a leader without a forced reconfiguration.
@@ -94,7 +96,8 @@ impl LeaderlessPartition {
             // An empty replica comes last: it is intact only because it has nothing. One that has
             // only a log start keeps its rank unless a corrupt replica has records after that.
             let is_empty = !has_entries(remaining)
-                || is_unfilled(remaining) && Some(remaining.offsets.end) < corrupt_end;
+                || is_unfilled(remaining, report.has_state)
+                    && Some(remaining.offsets.end) < corrupt_end;
             let most_recent = Reverse((remaining.last_entry, report.has_state));
             (is_empty, report.is_corrupt, most_recent)
         });
@@ -128,10 +131,11 @@ fn has_entries(remaining: &RemainingReplica) -> bool {
 /// Whether a replica has not begun to receive the partition's records, like the target of a move or
 /// a replica on a new disk.
 ///
-/// A voter that has entries but no records doesn't count. It may have lagged, but it looks like a
-/// replica of an empty partition, which Kafka's tools must be able to elect.
-fn is_unfilled(remaining: &RemainingReplica) -> bool {
-    !has_entries(remaining) || !is_voter(remaining) && remaining.offsets.is_empty()
+/// A voter that has its state and entries, but no records, doesn't count. It may have lagged, but
+/// it looks like a replica of an empty partition, which Kafka's tools must be able to elect.
+fn is_unfilled(remaining: &RemainingReplica, has_state: bool) -> bool {
+    let is_new = !is_voter(remaining) || !has_state;
+    !has_entries(remaining) || is_new && remaining.offsets.is_empty()
 }
 
 /// Returns what a replica has lost, in the form that the election rule takes.
@@ -233,22 +237,45 @@ mod tests {
     }
 
     #[test]
+    fn a_voter_on_a_new_disk_that_has_only_a_snapshot_would_start_the_partition_empty() {
+        for (end, expected) in [(100, true), (101, false)] {
+            let partition = LeaderlessPartition {
+                replicas: vec![RemainingReplica {
+                    offsets: Offset(100)..Offset(end),
+                    is_complete: false,
+                    ..replica(1)
+                }],
+                lost_nodes: [1, 2, 3].map(NodeId).to_vec(),
+                ..LeaderlessPartition::default()
+            };
+            assert_eq!(partition.would_start_empty(), expected, "{partition:?}");
+        }
+    }
+
+    #[test]
     fn a_corrupt_replica_with_records_outranks_an_unfilled_one() {
-        let unfilled = RemainingReplica {
-            last_entry: (Term(1), LogIndex(2)),
-            offsets: Offset(2)..Offset(2),
-            ..replica(4)
-        };
-        let intact = inspection_at_level_4(&unfilled);
-        let corrupt = InspectionResult {
-            is_corrupt: true,
-            ..inspection_at_level_4(&replica(1))
-        };
+        let voter = 2;
+        let learner = 4;
+        for (id, has_state) in [(voter, false), (learner, true)] {
+            let empty = RemainingReplica {
+                last_entry: (Term(1), LogIndex(2)),
+                offsets: Offset(2)..Offset(2),
+                ..replica(id)
+            };
+            let intact = InspectionResult {
+                has_state,
+                ..inspection_at_level_4(&empty)
+            };
+            let corrupt = InspectionResult {
+                is_corrupt: true,
+                ..inspection_at_level_4(&replica(1))
+            };
 
-        let mut partition = LeaderlessPartition::default();
-        partition.rank_replicas(vec![(unfilled, intact), (replica(1), corrupt)]);
+            let mut partition = LeaderlessPartition::default();
+            partition.rank_replicas(vec![(empty, intact), (replica(1), corrupt)]);
 
-        assert_eq!(partition.replicas[0].replica.id, 1);
+            assert_eq!(partition.replicas[0].replica.id, 1, "against {id}");
+        }
     }
 
     #[test]

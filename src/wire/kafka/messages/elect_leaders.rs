@@ -67,7 +67,8 @@ pub enum RecoveryProspect {
     AwaitsReport = 2,
     /// Lost nodes must come back, or an unclean election must give up their records.
     NeedsNodes = 3,
-    /// No replica is left. Lost nodes must come back, or the partition must start empty.
+    /// No replica with records is left. Lost nodes must come back, or the partition must start
+    /// empty.
     NoReplica = 4,
     /// An unclean election has chosen a replica, which is still reading its log. Repeat the
     /// request.
