@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use corelog_base::TopicId;
 use corelog_wire::kafka::{
-    ApiKey, ApiVersion, ApiVersionsResponse, ElectLeadersResponse, Encoder, ErrorCode,
-    FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, ListOffsetsPartitionResponse,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse, Message, MetadataResponse,
-    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic, PartitionData,
-    PartitionProduceResponse, ProduceResponse, RequestHeader, TopicProduceResponse,
+    ApiKey, ApiVersion, ApiVersionsResponse, ElectLeadersPartitionResult, ElectLeadersRequest,
+    ElectLeadersResponse, Encoder, ErrorCode, FetchResponse, FetchableTopicResponse,
+    LeaderIdAndEpoch, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse, Message, MetadataResponse, MetadataResponseBroker,
+    MetadataResponsePartition, MetadataResponseTopic, PartitionData, PartitionProduceResponse,
+    ProduceResponse, ReplicaElectionResult, RequestHeader, TopicProduceResponse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -126,11 +127,10 @@ async fn serve(
         let encoded = match ApiKey::from_number(header.key) {
             Some(ApiKey::Metadata) => encode_response(ApiKey::Metadata, &header, &cluster),
             Some(ApiKey::Fetch) => encode_response(ApiKey::Fetch, &header, &empty_fetch_response()),
-            Some(ApiKey::ElectLeaders) => encode_response(
-                ApiKey::ElectLeaders,
-                &header,
-                &ElectLeadersResponse::default(),
-            ),
+            Some(ApiKey::ElectLeaders) => {
+                let request = ElectLeadersRequest::decode(header.version, body).unwrap();
+                encode_response(ApiKey::ElectLeaders, &header, &election_response(&request))
+            }
             Some(ApiKey::Produce) => {
                 let epoch = request_count.fetch_add(1, Ordering::Relaxed) + 1;
                 encode_response(
@@ -202,6 +202,38 @@ fn not_leader_response(epoch: i32) -> ProduceResponse<'static> {
     };
     ProduceResponse {
         responses: vec![topic].into(),
+        ..Default::default()
+    }
+}
+
+/// Builds the response to an election. An unclean one has no outcome. A preferred one succeeds if
+/// it starts at partition 0, and is refused as a whole otherwise.
+fn election_response(request: &ElectLeadersRequest<'_>) -> ElectLeadersResponse<'static> {
+    if request.election_type != 0 {
+        return ElectLeadersResponse::default();
+    }
+
+    let requested = request.topic_partitions.as_ref().unwrap().first().unwrap();
+    if requested.partitions.first() != Some(0) {
+        return ElectLeadersResponse {
+            error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            ..Default::default()
+        };
+    }
+
+    let results = requested
+        .partitions
+        .iter()
+        .map(|partition_id| ElectLeadersPartitionResult {
+            partition_id,
+            ..Default::default()
+        });
+    let topic = ReplicaElectionResult {
+        topic: TOPIC,
+        partition_result: results.collect(),
+    };
+    ElectLeadersResponse {
+        replica_election_results: vec![topic].into(),
         ..Default::default()
     }
 }

@@ -2,16 +2,17 @@
 //!
 //! The source is a node behind a proxy, which changes its answers to Fetch.
 
+use std::sync::Arc;
+
 use corelog_wire::kafka::{
     ApiKey, Encoder, FetchRequest, FetchResponse, PartitionData, Records, RequestHeader,
     ResponseHeader,
 };
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
 use super::Broker;
 use super::mirror_setup::{ClusterPair, committed_records, partition_offsets, run_ok};
+use super::proxy::start_behind_proxy;
 use super::until::until_success;
 
 #[derive(Clone, Copy)]
@@ -27,17 +28,16 @@ enum Fault {
 /// The source has the compacted topic `t`, with one batch for each timestamp. The proxy ends with
 /// the runtime.
 fn start(fault: Fault, timestamps: [u32; 2]) -> (ClusterPair, Runtime) {
-    let runtime = Runtime::new().unwrap();
-    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let proxy = listener.local_addr().unwrap().to_string();
-
-    let source = Broker::start_with(&["--advertise-kafka", &proxy]);
-    let address = source.address.clone();
-    runtime.spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(relay(client, address.clone(), fault));
+    let (source, runtime) = start_behind_proxy(Arc::new(move |header, body, response| {
+        if header.api() != Some(ApiKey::Fetch) {
+            return Some(response);
         }
-    });
+
+        let request = FetchRequest::decode(header.version, body).unwrap();
+        Some(change_response(header, &response, |data| {
+            fault.apply(header.version, request.max_wait_ms, data)
+        }))
+    }));
 
     let create = "topic create t -p 1 -c cleanup.policy=compact";
     run_ok(&source, &Vec::from_iter(create.split(' ')), "");
@@ -47,36 +47,6 @@ fn start(fault: Fault, timestamps: [u32; 2]) -> (ClusterPair, Runtime) {
     }
 
     (ClusterPair::new(source, Broker::start()), runtime)
-}
-
-async fn relay(mut client: TcpStream, address: String, fault: Fault) -> std::io::Result<()> {
-    let mut broker = TcpStream::connect(address).await?;
-    loop {
-        let request = read_frame(&mut client).await?;
-        broker.write_all(&request).await?;
-        let mut response = read_frame(&mut broker).await?;
-
-        let (header, body) = RequestHeader::decode(&request[4..]).unwrap();
-        if header.api() == Some(ApiKey::Fetch) {
-            let wait_ms = FetchRequest::decode(header.version, body)
-                .unwrap()
-                .max_wait_ms;
-            response = change_response(&header, &response, |data| {
-                fault.apply(header.version, wait_ms, data)
-            });
-        }
-
-        client.write_all(&response).await?;
-    }
-}
-
-/// Reads a frame, including its four bytes of length.
-async fn read_frame(socket: &mut TcpStream) -> std::io::Result<Vec<u8>> {
-    let length = socket.read_u32().await?;
-    let mut frame = length.to_be_bytes().to_vec();
-    frame.resize(4 + usize::try_from(length).unwrap(), 0);
-    socket.read_exact(&mut frame[4..]).await?;
-    Ok(frame)
 }
 
 fn change_response(

@@ -117,7 +117,7 @@ impl ElectArgs {
 
         let verb = if self.dry { "Would force" } else { "Forced" };
         let mut report = PartitionReport::new("no selected partition is offline\n");
-        let mut recovered = Vec::new();
+        let mut attempted = Vec::new();
         for (partition, metadata) in partitions {
             let remains = offline
                 .iter()
@@ -126,11 +126,11 @@ impl ElectArgs {
                 continue;
             }
 
-            let outcome = self
-                .force_leader(client, partition, remains, &offline)
-                .await;
+            let mut outcome = self.check_unclean_election(client, remains, &offline).await;
             if outcome.is_ok() && !self.dry {
-                recovered.extend(remains);
+                // An election that fails with a timeout may still have taken effect.
+                attempted.extend(remains);
+                outcome = self.force_leader(client, partition, remains).await;
             }
 
             let left = remains.map(|remains| &remains.description);
@@ -155,30 +155,36 @@ impl ElectArgs {
             );
         }
 
-        print_restore_advice(client, &recovered).await;
+        print_restore_advice(client, &attempted).await;
         Ok(report)
     }
 
-    /// Forces a leader for one partition, or with `--dry` makes only the checks. If the cluster
-    /// reports what `remains` of it, this gives up only the nodes that `--lost` names.
+    /// Fails if an unclean election would be refused, or would give up a node that `--lost` doesn't
+    /// name. That is known only if the cluster reports what `remains` of the partition.
+    async fn check_unclean_election(
+        &self,
+        client: &Client,
+        remains: Option<&OfflinePartitionReport>,
+        offline: &[OfflinePartitionReport],
+    ) -> Result<(), CommandError> {
+        let Some(remains) = remains else {
+            return Ok(());
+        };
+
+        check_can_force(remains)?;
+        let health = client.health().await?;
+        check_controller_quorum(&health)?;
+        validate_lost_nodes(&self.lost, &health, offline).map_err(CommandError::refused)?;
+        check_losses_accepted(&self.lost, remains).map_err(CommandError::refused)
+    }
+
+    /// Forces a leader for one partition.
     async fn force_leader(
         &self,
         client: &Client,
         partition: &TopicPartition,
         remains: Option<&OfflinePartitionReport>,
-        offline: &[OfflinePartitionReport],
     ) -> Result<(), CommandError> {
-        if let Some(remains) = remains {
-            check_can_force(remains)?;
-            let health = client.health().await?;
-            check_controller_quorum(&health)?;
-            validate_lost_nodes(&self.lost, &health, offline).map_err(CommandError::refused)?;
-            check_losses_accepted(&self.lost, remains).map_err(CommandError::refused)?;
-        }
-        if self.dry {
-            return Ok(());
-        }
-
         let Some(remains) = remains else {
             // Only corelog has a status other than `Done`.
             let _ = client

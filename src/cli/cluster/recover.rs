@@ -81,11 +81,18 @@ impl RecoverArgs {
             print(&format_listing(&offline, &self.lost, &health))?;
         }
 
-        if self.lost.is_empty() {
-            Ok(())
-        } else {
-            self.recover_all(&client, &offline).await
+        if !self.lost.is_empty() {
+            return self.recover_all(&client, &offline).await;
         }
+
+        let with_losses = offline.iter().filter(|report| {
+            matches!(
+                report.prospect,
+                RecoveryProspect::NeedsNodes | RecoveryProspect::NoReplica
+            )
+        });
+        print_restore_advice(&client, &Vec::from_iter(with_losses)).await;
+        Ok(())
     }
 
     /// Forces a leader for each offline partition that cannot elect one. The records on the
@@ -108,10 +115,18 @@ impl RecoverArgs {
         };
 
         let mut failed = Vec::new();
-        for report in &to_recover {
+        for (attempt_count, report) in to_recover.iter().enumerate() {
             // Recovery can take long. Check again, so that a node that went down meanwhile is not
             // given up without being named.
-            if let Err(reason) = validate_lost_nodes(&self.lost, &client.health().await?, offline) {
+            let checked = match client.health().await {
+                Ok(health) => validate_lost_nodes(&self.lost, &health, offline),
+                Err(error) if attempt_count == 0 => return Err(error.into()),
+                Err(error) => Err(format!(
+                    "the recovery stopped before {}: {error}",
+                    report.partition
+                )),
+            };
+            if let Err(reason) = checked {
                 failed.push(reason);
                 break;
             }
@@ -150,20 +165,35 @@ pub(super) fn check_controller_quorum(health: &ClusterHealth) -> Result<(), Comm
     }
 }
 
-/// Requests an unclean election, or an empty start if no replica is left, until the partition
-/// has a leader. Gives up only the records of the `lost` nodes.
+/// Requests an unclean election until the partition has a leader, or an empty start if the `listed`
+/// report has announced one. Before each request, it checks that only the records of the `lost`
+/// nodes would be given up.
 pub(super) async fn recover_partition(
     client: &Client,
-    report: &OfflinePartitionReport,
+    listed: &OfflinePartitionReport,
     lost: &[i32],
     numbering: OffsetNumbering,
 ) -> Result<(), String> {
-    let partition = &report.partition;
-    let mut report = report.clone();
+    let partition = &listed.partition;
     loop {
-        check_losses_accepted(lost, &report)?;
+        // The request names no nodes, and the broker chooses again each time. Meanwhile a replica
+        // may have turned out to be corrupt, so check what would be given up now.
+        let current = client.offline_partition(partition).await;
+        let Some(current) = current.map_err(|error| error.to_string())? else {
+            return Ok(());
+        };
+        if matches!(
+            current.prospect,
+            RecoveryProspect::AwaitsReport | RecoveryProspect::CanElect
+        ) {
+            return Err(format!(
+                "{partition} was not recovered: {}",
+                current.description
+            ));
+        }
+        check_losses_accepted(lost, &current)?;
 
-        let election = match report.prospect {
+        let election = match listed.prospect {
             RecoveryProspect::NoReplica => {
                 client.restart_partition_empty(partition, numbering).await
             }
@@ -172,26 +202,15 @@ pub(super) async fn recover_partition(
         if election.map_err(|error| error.to_string())? == UncleanElectionStatus::Done {
             return Ok(());
         }
-
-        // The chosen replica is still reading its log, and may turn out to be corrupt. The next
-        // request chooses again, so check again what it would give up.
-        let offline = client.offline_partitions().await;
-        let mut offline = offline.map_err(|error| error.to_string())?.into_iter();
-        match offline.find(|current| current.partition == *partition) {
-            Some(current) => report = current,
-            None => return Ok(()),
-        }
     }
 }
 
-/// Prints how to restore the tiered topics among the recovered partitions. Only the bucket shows
-/// whether their lost replicas had uploaded more. It uses standard error, to keep JSON intact.
-pub(super) async fn print_restore_advice(client: &Client, recovered: &[&OfflinePartitionReport]) {
-    let mut topics = BTreeSet::from_iter(
-        recovered
-            .iter()
-            .map(|report| report.partition.topic.as_str()),
-    );
+/// Prints how to restore the tiered topics among the partitions of a recovery. Only the bucket
+/// shows whether their lost replicas had uploaded more. It uses standard error, to keep JSON
+/// intact.
+pub(super) async fn print_restore_advice(client: &Client, reports: &[&OfflinePartitionReport]) {
+    let mut topics =
+        BTreeSet::from_iter(reports.iter().map(|report| report.partition.topic.as_str()));
     if topics.is_empty() {
         return;
     }

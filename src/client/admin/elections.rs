@@ -77,17 +77,23 @@ impl Client {
     /// already counts as a success.
     ///
     /// # Errors
-    /// If the cluster cannot be reached, or refuses a whole request.
+    /// If the first request fails. The error of a later request becomes the outcome of all
+    /// partitions that are left.
     pub async fn elect_preferred(
         &self,
         partitions: &[TopicPartition],
     ) -> Result<PartitionOutcomes, Error> {
         let mut outcomes = Vec::new();
-        for chunk in partitions.chunks(ELECTIONS_PER_REQUEST_MAX) {
-            outcomes.extend(
-                self.with_retries(|| self.elect_preferred_once(chunk))
-                    .await?,
-            );
+        let mut chunks = partitions.chunks(ELECTIONS_PER_REQUEST_MAX);
+        while let Some(chunk) = chunks.next() {
+            match self.with_retries(|| self.elect_preferred_once(chunk)).await {
+                Ok(elected) => outcomes.extend(elected),
+                Err(error) if outcomes.is_empty() => return Err(error),
+                Err(error) => {
+                    let left = chunk.iter().chain(chunks.by_ref().flatten());
+                    outcomes.extend(left.map(|partition| (partition.clone(), Err(error.clone()))));
+                }
+            }
         }
         Ok(outcomes)
     }
@@ -157,11 +163,37 @@ impl Client {
         Ok(reports)
     }
 
+    /// Describes the remaining replicas of one partition. Returns `None` if it has a leader.
+    ///
+    /// # Errors
+    /// If the cluster cannot be reached, doesn't run corelog, or lacks the partition.
+    pub async fn offline_partition(
+        &self,
+        partition: &TopicPartition,
+    ) -> Result<Option<OfflinePartitionReport>, Error> {
+        let request =
+            self.request_for_partition(partition, ELECTION_TYPE_INSPECT, OffsetNumbering::Jump);
+        let reply = self.with_retries(|| self.call_any_broker(&request)).await?;
+
+        let context = || format!("describe the replicas of {partition}");
+        let result = only_result(&reply.decode()?, context)?;
+        match result.error_code {
+            ErrorCode::ELECTION_NOT_NEEDED => return Ok(None),
+            ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE => {}
+            code => check_code(code, result.error_message, context)?,
+        }
+        Ok(Some(OfflinePartitionReport::from_wire(
+            &partition.topic,
+            &result,
+        )))
+    }
+
     /// Runs an unclean election: the partition continues with its best remaining replica. Records
     /// that only other replicas have are lost. Does nothing if the partition has a leader.
     ///
     /// # Errors
-    /// If the cluster cannot be reached, or refuses because enough replicas remain, or none.
+    /// If the cluster cannot be reached, or refuses because enough replicas remain, or none with
+    /// records.
     pub async fn elect_unclean(
         &self,
         partition: &TopicPartition,
@@ -171,11 +203,12 @@ impl Client {
             .await
     }
 
-    /// Restarts a partition that has lost all replicas, with an empty log. Does nothing if the
-    /// partition has a leader.
+    /// Restarts a partition that has lost all replicas with records, with an empty log. Does
+    /// nothing if the partition has a leader.
     ///
     /// # Errors
-    /// If the cluster cannot be reached, doesn't run corelog, or refuses because a replica remains.
+    /// If the cluster cannot be reached, doesn't run corelog, or refuses because a replica with
+    /// records remains.
     pub async fn restart_partition_empty(
         &self,
         partition: &TopicPartition,
@@ -192,27 +225,11 @@ impl Client {
         election_type: i8,
         numbering: OffsetNumbering,
     ) -> Result<UncleanElectionStatus, Error> {
-        let requested = ElectLeadersTopicPartitions {
-            topic: &partition.topic,
-            partitions: vec![partition.partition.0].into(),
-        };
-        let request = ElectLeadersRequest {
-            election_type,
-            corelog_keep_offsets: numbering == OffsetNumbering::Keep,
-            topic_partitions: Some(vec![requested].into()),
-            timeout_ms: to_wire_ms(self.options().request_timeout),
-        };
+        let request = self.request_for_partition(partition, election_type, numbering);
         let reply = self.call_any_broker(&request).await?;
 
-        let response: ElectLeadersResponse<'_> = reply.decode()?;
         let context = || format!("force a leader election in {partition}");
-        check_code(response.error_code, None, context)?;
-
-        let topic = response.replica_election_results.first();
-        let Some(result) = topic.and_then(|topic| topic.partition_result.first()) else {
-            let message = format!("{}: the broker reports no outcome", context());
-            return Err(Error::new(ErrorKind::Protocol, message));
-        };
+        let result = only_result(&reply.decode()?, context)?;
 
         let prospect = RecoveryProspect::from_number(result.corelog_prospect);
         if prospect == Some(RecoveryProspect::LoadingLog) {
@@ -223,6 +240,41 @@ impl Client {
         }
         Ok(UncleanElectionStatus::Done)
     }
+
+    /// Builds an ElectLeaders request that names only `partition`.
+    fn request_for_partition<'a>(
+        &self,
+        partition: &'a TopicPartition,
+        election_type: i8,
+        numbering: OffsetNumbering,
+    ) -> ElectLeadersRequest<'a> {
+        let requested = ElectLeadersTopicPartitions {
+            topic: &partition.topic,
+            partitions: vec![partition.partition.0].into(),
+        };
+        ElectLeadersRequest {
+            election_type,
+            corelog_keep_offsets: numbering == OffsetNumbering::Keep,
+            topic_partitions: Some(vec![requested].into()),
+            timeout_ms: to_wire_ms(self.options().request_timeout),
+        }
+    }
+}
+
+/// Returns the result in the response to a request for one partition. Fails if there is none, or if
+/// the whole request was refused.
+fn only_result<'a>(
+    response: &ElectLeadersResponse<'a>,
+    context: impl Fn() -> String,
+) -> Result<ElectLeadersPartitionResult<'a>, Error> {
+    check_code(response.error_code, None, &context)?;
+
+    let topic = response.replica_election_results.first();
+    let result = topic.and_then(|topic| topic.partition_result.first());
+    result.ok_or_else(|| {
+        let message = format!("{}: the broker reports no outcome", context());
+        Error::new(ErrorKind::Protocol, message)
+    })
 }
 
 /// Extracts the prospect and the lost nodes from the message of corelog before 0.2.0, which has no
@@ -287,6 +339,24 @@ mod tests {
             RecoveryProspect::CanElect,
             &[],
         );
+    }
+
+    #[tokio::test]
+    async fn a_refused_request_keeps_the_outcomes_of_earlier_ones() {
+        let addresses = [leaderless_broker().await];
+        let client = Client::connect(&addresses, never_times_out())
+            .await
+            .unwrap();
+        let partitions = (0..).map(|index| TopicPartition::new(TOPIC, PartitionIndex(index)));
+        let partitions = Vec::from_iter(partitions.take(2 * ELECTIONS_PER_REQUEST_MAX + 1));
+
+        let outcomes = client.elect_preferred(&partitions).await.unwrap();
+        assert_eq!(outcomes.len(), partitions.len());
+        let (elected, refused) = outcomes.split_at(ELECTIONS_PER_REQUEST_MAX);
+        assert!(elected.iter().all(|(_, outcome)| outcome.is_ok()));
+        assert!(refused.iter().all(|(_, outcome)| outcome.is_err()));
+
+        assert!(client.elect_preferred(&partitions[1..]).await.is_err());
     }
 
     #[tokio::test]

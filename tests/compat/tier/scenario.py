@@ -243,8 +243,10 @@ class Scenario:
         node = next(node for node in self.cluster.nodes if node.port == lost.port)
         node.kill()
         beginning = "corelog tier restore s3://"
+        restore = f"{self.location()[0]} single"
+        self.wait_until("the listing prints a restore", lambda: restore in self.attempt("cluster", "recover").stderr)
         recover = ["cluster", "recover", "--lost", str(lost.id)]
-        self.wait_until("the recovery prints a restore", lambda: f"{self.location()[0]} single" in self.attempt(*recover).stderr)
+        self.wait_until("the recovery prints a restore", lambda: restore in self.attempt(*recover).stderr)
         command = next(line for line in self.outputs[-1].splitlines() if beginning in line and " single " in line)
         assert command in self.run("log", "recover", node.dir)
         self.cluster.start()
