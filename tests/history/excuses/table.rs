@@ -49,7 +49,7 @@ super::row::define_excuses! {
     }
     ReadOfFlippedBits {
         waives: "A read fails on the disk on which bits have flipped.",
-        manual: "Corrupt records are refused with KAFKA_STORAGE_ERROR",
+        manual: "Reads of corrupt records fail with KAFKA_STORAGE_ERROR",
     }
     FencedByDiskError {
         waives: "A log is fenced while its disk fails operations.",
