@@ -30,13 +30,13 @@ enum Fault {
 fn start(fault: Fault, timestamps: [u32; 2]) -> (ClusterPair, Runtime) {
     let (source, runtime) = start_behind_proxy(Arc::new(move |header, body, response| {
         if header.api() != Some(ApiKey::Fetch) {
-            return Some(response);
+            return response;
         }
 
         let request = FetchRequest::decode(header.version, body).unwrap();
-        Some(change_response(header, &response, |data| {
+        change_response(header, &response, |data| {
             fault.apply(header.version, request.max_wait_ms, data)
-        }))
+        })
     }));
 
     let create = "topic create t -p 1 -c cleanup.policy=compact";

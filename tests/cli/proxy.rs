@@ -1,4 +1,4 @@
-//! A node behind a proxy, which lets a test change or drop the node's responses.
+//! A node behind a proxy, which lets a test change the node's responses.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use tokio::runtime::Runtime;
 use super::Broker;
 
 /// Takes a request's header and body, and the frame of the node's response. Returns the frame for
-/// the client, or `None` to close the connection.
-type Rewrite = dyn Fn(&RequestHeader<'_>, &[u8], Vec<u8>) -> Option<Vec<u8>> + Send + Sync;
+/// the client.
+type Rewrite = dyn Fn(&RequestHeader<'_>, &[u8], Vec<u8>) -> Vec<u8> + Send + Sync;
 
 /// Starts a node that advertises the address of a proxy. The proxy ends with the runtime.
 pub(super) fn start_behind_proxy(rewrite: Arc<Rewrite>) -> (Broker, Runtime) {
@@ -42,10 +42,7 @@ async fn relay(
         let response = read_frame(&mut broker).await?;
 
         let (header, body) = RequestHeader::decode(&request[4..]).unwrap();
-        let Some(response) = rewrite(&header, body, response) else {
-            return Ok(());
-        };
-        client.write_all(&response).await?;
+        client.write_all(&rewrite(&header, body, response)).await?;
     }
 }
 

@@ -50,7 +50,7 @@ fn run_during(event: Event, command: &str) -> (i32, String, Requests) {
     let (broker, _proxy) = start_behind_proxy(Arc::new(move |header, body, response| {
         let mut seen = seen.lock().unwrap();
         match header.api() {
-            Some(ApiKey::ElectLeaders) => return Some(elect(event, &mut seen, header, body)),
+            Some(ApiKey::ElectLeaders) => return elect(event, &mut seen, header, body),
             Some(ApiKey::DescribeTier) => seen.has_checked_tier = true,
             Some(ApiKey::DescribeCluster)
                 if event == Event::UnreadableHealth && !seen.elections.is_empty() =>
@@ -60,15 +60,14 @@ fn run_during(event: Event, command: &str) -> (i32, String, Requests) {
                     header.version,
                     header.correlation_id,
                 );
-                return Some(empty.finish().unwrap().concat());
+                return empty.finish().unwrap().concat();
             }
             _ => {}
         }
-        Some(response)
+        response
     }));
 
     assert_eq!(broker.run(&["topic", "create", "t", "-p", "2"], "").0, 0);
-    requests.lock().unwrap().has_checked_tier = false;
 
     let (code, _, error) = broker.run(&Vec::from_iter(command.split(' ')), "");
     let requests = std::mem::take(&mut *requests.lock().unwrap());
