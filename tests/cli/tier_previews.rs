@@ -2,39 +2,43 @@
 
 use super::*;
 
-/// Starts a broker that uploads within seconds, and has its keys in `dir`.
-fn start_broker(dir: &std::path::Path) -> Broker {
+const TURN_OFF: &str = "-s remote.storage.enable=false -s remote.log.delete.on.disable=true";
+
+/// Starts a broker that uploads to `bucket` within seconds, and has its keys in `dir`.
+fn start_broker(dir: &std::path::Path, bucket: &corelog_faults::BucketServer) -> Broker {
     let keys = dir.join("keys");
     fs::write(&keys, "access_key=id\nsecret_key=secret").unwrap();
     let credentials = format!("tier.credentials=file:{}", keys.display());
 
-    Broker::start_with(&[
+    let broker = Broker::start_with(&[
         "-s",
         &credentials,
         "-s",
         "tier.upload_delay_ms_max=6s",
         "-s",
         "broker.log.retention.check.interval.ms=500",
-    ])
+    ]);
+    let init = format!("tier init s3://bucket/p --endpoint {}", bucket.endpoint());
+    stderr_of(&broker, &init);
+    broker
+}
+
+/// Runs a command that must succeed, and returns its standard error.
+fn stderr_of(broker: &Broker, command: &str) -> String {
+    let (code, _, error) = broker.run(&Vec::from_iter(command.split(' ')), "");
+    assert_eq!(code, 0, "{command}: {error}");
+    error
 }
 
 #[test]
 fn each_preview_names_what_goes_from_the_bucket() {
     let bucket = corelog_faults::BucketServer::start(0).unwrap();
     let dir = scratch_dir();
-    let broker = start_broker(dir.path());
+    let broker = start_broker(dir.path(), &bucket);
 
-    let stderr_of = |command: &str| {
-        let (code, _, error) = broker.run(&Vec::from_iter(command.split(' ')), "");
-        assert_eq!(code, 0, "{command}: {error}");
-        error
-    };
+    let stderr_of = |command: &str| stderr_of(&broker, command);
     let partition = || broker.json(&["tier", "status"])["topics"][0]["partitions"][0].clone();
 
-    stderr_of(&format!(
-        "tier init s3://bucket/p --endpoint {}",
-        bucket.endpoint()
-    ));
     stderr_of("topic create plain");
     stderr_of("topic create t -p 1 -c remote.storage.enable=true -c local.retention.ms=1");
     assert_eq!(broker.run(&["produce", "t"], &"a\n".repeat(10)).0, 0);
@@ -50,7 +54,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
         poll_pause();
     }
 
-    let turn_off = "alter t -s remote.storage.enable=false -s remote.log.delete.on.disable=true";
+    let turn_off = format!("alter t {TURN_OFF}");
     for (command, expected) in [
         ("delete t", "lose 10 offsets in the bucket"),
         ("delete t", "Only the bucket has 9 of them."),
@@ -61,7 +65,7 @@ fn each_preview_names_what_goes_from_the_bucket() {
         ("alter t -s retention.ms=1d", "lose nothing in the bucket"),
         ("alter t -s retention.bytes=0", "lose about 10 offsets"),
         ("alter t -d retention.ms", "lose up to 10 offsets"),
-        (turn_off, "lose 9 offsets"),
+        (&turn_off, "lose 9 offsets"),
     ] {
         let note = stderr_of(&format!("topic {command} --dry"));
         assert!(note.contains(expected), "{command}: {note}");
@@ -71,18 +75,38 @@ fn each_preview_names_what_goes_from_the_bucket() {
         assert_eq!(stderr_of(&format!("topic {command} --dry")), "");
     }
     assert_eq!(partition()["start_offset"], 0);
+}
 
-    // The objects of records that are still local stay when tiering is turned off.
-    stderr_of("topic create off -p 1 -c remote.storage.enable=true -c retention.ms=-1");
-    assert_eq!(broker.run(&["produce", "off"], "a\n").0, 0);
+/// The objects of records that are still local stay when tiering is turned off.
+#[test]
+fn a_preview_names_leftover_objects_even_if_an_audit_came_too_early() {
+    let bucket = corelog_faults::BucketServer::start(0).unwrap();
+    let dir = scratch_dir();
+    let broker = start_broker(dir.path(), &bucket);
 
-    let wait_for_note = |words: &str| {
-        while !stderr_of("topic delete off --dry").contains(words) {
-            assert!(Instant::now() < deadline, "no preview has '{words}'");
-            poll_pause();
+    let topics = ["unverified", "verified"];
+    for topic in topics {
+        let settings = "-c remote.storage.enable=true -c retention.ms=-1";
+        stderr_of(&broker, &format!("topic create {topic} -p 1 {settings}"));
+        assert_eq!(broker.run(&["produce", topic], "a\n").0, 0);
+    }
+
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let wait_for_notes = |words: &str| {
+        for topic in topics {
+            while !stderr_of(&broker, &format!("topic delete {topic} --dry")).contains(words) {
+                assert!(Instant::now() < deadline, "{topic}: no '{words}'");
+                poll_pause();
+            }
         }
     };
-    wait_for_note("lose 1 offset");
-    stderr_of(&format!("topic {}", turn_off.replace(" t ", " off ")));
-    wait_for_note("B of leftover objects");
+    wait_for_notes("lose 1 offset");
+
+    // The rows go at the next round of maintenance, so this audit usually finds them in use.
+    for topic in topics {
+        stderr_of(&broker, &format!("topic alter {topic} {TURN_OFF}"));
+    }
+    stderr_of(&broker, "tier verify verified");
+
+    wait_for_notes("B of leftover objects");
 }

@@ -49,6 +49,11 @@ pub(super) struct ChoreSchedule {
     location: Option<BucketLocation>,
     /// Whether the topic had tiering enabled at the last poll.
     was_enabled: bool,
+    /// The committed uploaded end at the last poll.
+    uploaded_end: Offset,
+    /// The number of changes that have called for an audit. An audit covers only those that
+    /// preceded its start.
+    pub(super) change_count: u64,
 }
 
 impl ChoreSchedule {
@@ -62,6 +67,8 @@ impl ChoreSchedule {
             audit_at: None,
             location: None,
             was_enabled: false,
+            uploaded_end: Offset(0),
+            change_count: 0,
         }
     }
 
@@ -91,7 +98,7 @@ impl ChoreSchedule {
         }
 
         if self.location.is_some() {
-            self.plan_audit(time);
+            self.plan_audit_of_change(time);
         }
         self.location = location.cloned();
     }
@@ -99,9 +106,23 @@ impl ChoreSchedule {
     /// Plans an audit if tiering was turned off, which may leave objects over.
     pub(super) fn follow_tiering(&mut self, is_enabled: bool, time: Monotonic) {
         if self.was_enabled && !is_enabled {
-            self.plan_audit(time);
+            self.plan_audit_of_change(time);
         }
         self.was_enabled = is_enabled;
+    }
+
+    /// Plans an audit if rows were dropped, which leaves their objects over. That needs a deletion
+    /// permit, so it may follow the end of tiering by any time.
+    pub(super) fn follow_uploaded_end(&mut self, uploaded_end: Offset, time: Monotonic) {
+        if uploaded_end < self.uploaded_end {
+            self.plan_audit_of_change(time);
+        }
+        self.uploaded_end = uploaded_end;
+    }
+
+    fn plan_audit_of_change(&mut self, time: Monotonic) {
+        self.change_count += 1;
+        self.plan_audit(time);
     }
 
     /// Plans an audit, unless an earlier one is planned.
@@ -113,7 +134,41 @@ impl ChoreSchedule {
         self.audit_at.is_some_and(|time| now >= time)
     }
 
-    pub(super) fn finish_audit(&mut self) {
-        self.audit_at = None;
+    /// Records an audit that began after `change_count` changes. A later change keeps its plan.
+    pub(super) fn finish_audit(&mut self, change_count: u64) {
+        if change_count == self.change_count {
+            self.audit_at = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audit_that_began_before_rows_were_dropped_is_followed_by_another() {
+        let now = Monotonic::default();
+        for ends_before_drop in [true, false] {
+            let mut schedule = ChoreSchedule::new(now);
+            schedule.follow_tiering(true, now);
+            schedule.follow_uploaded_end(Offset(10), now);
+            assert!(!schedule.is_audit_due(now));
+
+            schedule.follow_tiering(false, now);
+            let changes_at_start = schedule.change_count;
+            if ends_before_drop {
+                schedule.finish_audit(changes_at_start);
+                schedule.follow_uploaded_end(Offset(0), now);
+            } else {
+                schedule.follow_uploaded_end(Offset(0), now);
+                schedule.finish_audit(changes_at_start);
+            }
+            assert!(schedule.is_audit_due(now));
+
+            schedule.finish_audit(schedule.change_count);
+            schedule.follow_uploaded_end(Offset(0), now);
+            assert!(!schedule.is_audit_due(now));
+        }
     }
 }

@@ -14,6 +14,8 @@ use super::leader::UploadingLeader;
 pub(crate) struct BucketView {
     epoch: LeaderEpoch,
     location: Option<BucketLocation>,
+    /// The number of changes that had called for an audit by then.
+    change_count: u64,
     pub(crate) prefix: PartitionPrefix,
     pub(crate) state: TierState,
     pub(crate) local_start: Offset,
@@ -32,6 +34,7 @@ impl UploadingLeader<'_, '_> {
         BucketView {
             epoch: self.uploads.epoch,
             location: self.cx.image.tier_location().cloned(),
+            change_count: self.uploads.schedule.change_count,
             prefix: self.prefix(),
             state: self.state().clone(),
             local_start: self.replica.partition.local_start(),
@@ -61,7 +64,7 @@ impl UploadingLeader<'_, '_> {
         if self.is_outdated(view) {
             return None;
         }
-        self.uploads.schedule.finish_audit();
+        self.uploads.schedule.finish_audit(view.change_count);
 
         // A sweep may have deleted the oldest objects meanwhile.
         let retained = self.state().topic_start()..view.offsets().end;
@@ -136,17 +139,19 @@ impl UploadingLeader<'_, '_> {
         Some(false)
     }
 
-    /// Plans the audits that new losses and changed settings call for. Proposes to upload lost
-    /// local records again, or else the findings that the tier state lacks.
+    /// Plans the audits that new losses, dropped rows and changed settings call for. Proposes to
+    /// upload lost local records again, or else the findings that the tier state lacks.
     pub(super) fn refresh_findings(&mut self) {
         let location = self.cx.image.tier_location();
         let is_enabled = self.replica.assignment.settings.tiering.is_enabled;
+        let uploaded_end = self.state().uploaded_end();
         let soon = self.now + self.options.owner_interval();
         let schedule = &mut self.uploads.schedule;
         schedule.follow_location(location, self.now);
         schedule.follow_tiering(is_enabled, soon);
+        schedule.follow_uploaded_end(uploaded_end, soon);
 
-        let local = self.replica.partition.local_start()..self.state().uploaded_end();
+        let local = self.replica.partition.local_start()..uploaded_end;
         let uploaded = self.state().topic_start()..local.end.max(local.start);
         let progress = self.replica.tiering.progress.get_or_insert_default();
         progress.losses = losses_within(&progress.losses, &uploaded);
