@@ -134,10 +134,13 @@ impl ChoreSchedule {
         self.audit_at.is_some_and(|time| now >= time)
     }
 
-    /// Records an audit that began after `change_count` changes. A later change keeps its plan.
-    pub(super) fn finish_audit(&mut self, change_count: u64) {
+    /// Records an audit that began after `change_count` changes. If it has missed a change, another
+    /// is due at once, because its result may have replaced that of a newer audit.
+    pub(super) fn finish_audit(&mut self, change_count: u64, now: Monotonic) {
         if change_count == self.change_count {
             self.audit_at = None;
+        } else {
+            self.plan_audit(now);
         }
     }
 }
@@ -158,17 +161,21 @@ mod tests {
             schedule.follow_tiering(false, now);
             let changes_at_start = schedule.change_count;
             if ends_before_drop {
-                schedule.finish_audit(changes_at_start);
+                schedule.finish_audit(changes_at_start, now);
                 schedule.follow_uploaded_end(Offset(0), now);
             } else {
                 schedule.follow_uploaded_end(Offset(0), now);
-                schedule.finish_audit(changes_at_start);
+                schedule.finish_audit(changes_at_start, now);
             }
             assert!(schedule.is_audit_due(now));
 
-            schedule.finish_audit(schedule.change_count);
+            schedule.finish_audit(schedule.change_count, now);
             schedule.follow_uploaded_end(Offset(0), now);
             assert!(!schedule.is_audit_due(now));
+
+            // A slow audit that a command has started ends after the planned one.
+            schedule.finish_audit(changes_at_start, now);
+            assert!(schedule.is_audit_due(now));
         }
     }
 }

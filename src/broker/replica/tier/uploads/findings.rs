@@ -64,7 +64,9 @@ impl UploadingLeader<'_, '_> {
         if self.is_outdated(view) {
             return None;
         }
-        self.uploads.schedule.finish_audit(view.change_count);
+        self.uploads
+            .schedule
+            .finish_audit(view.change_count, self.now);
 
         // A sweep may have deleted the oldest objects meanwhile.
         let retained = self.state().topic_start()..view.offsets().end;
