@@ -47,6 +47,8 @@ struct QueuedBatch {
     was_sent: bool,
     /// Whether the outcome of an attempt is unknown, so that the batch may be written.
     in_doubt: bool,
+    /// Whether the batch may be written under an earlier epoch. That fills no sequence of this one.
+    has_earlier_copy_in_doubt: bool,
 }
 
 /// A batch to put into the next produce request.
@@ -158,6 +160,14 @@ impl BatchQueue {
             .collect()
     }
 
+    /// Records that the batches in doubt may be written, although they are about to be renumbered.
+    /// No response under the new epoch can show otherwise.
+    pub(super) fn keep_doubt_across_epochs(&mut self) {
+        for batch in &mut self.batches {
+            batch.has_earlier_copy_in_doubt |= batch.in_doubt;
+        }
+    }
+
     /// Queues a new batch under the next sequence numbers.
     pub(super) fn push(&mut self, operation: OperationId, content: BatchContent) {
         let batch = self.new_batch(operation, content);
@@ -175,6 +185,7 @@ impl BatchQueue {
             state: BatchState::Waiting,
             was_sent: false,
             in_doubt: false,
+            has_earlier_copy_in_doubt: false,
         }
     }
 
@@ -248,7 +259,7 @@ impl BatchQueue {
             }
             BatchResponse::TooLarge => {
                 batch.state = BatchState::Abandoned;
-                let in_doubt = batch.in_doubt;
+                let in_doubt = batch.in_doubt || batch.has_earlier_copy_in_doubt;
                 BatchOutcome::Abandoned { in_doubt }
             }
         }
@@ -290,6 +301,7 @@ impl BatchQueue {
                 state: BatchState::Waiting,
                 was_sent: true,
                 in_doubt: original.in_doubt,
+                has_earlier_copy_in_doubt: original.has_earlier_copy_in_doubt,
             };
             self.batches.insert(part_index, part);
             sequence += count;

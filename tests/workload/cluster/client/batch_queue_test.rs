@@ -219,3 +219,37 @@ fn everything_is_written_once_and_in_order() {
         "{acknowledged:?}"
     );
 }
+
+#[test]
+fn a_refusal_under_a_new_epoch_says_nothing_about_an_earlier_attempt() {
+    for (first_response, in_doubt) in [
+        (BatchResponse::Unknown, true),
+        (BatchResponse::Refused, false),
+    ] {
+        let send = Action::Send {
+            key: Key(0),
+            values: vec![Value(0)],
+            transaction: None,
+        };
+        let operation = History::default().invoke(Monotonic(0), Process(0), send);
+        let content = BatchContent {
+            values: vec![Value(0)],
+            padding_bytes: 0,
+            timestamp: TimestampMs(0),
+        };
+        let mut queue = BatchQueue::new(RetryStyle::AllAtOnce, 0);
+        queue.push(operation, content);
+
+        queue.next_to_send().unwrap();
+        queue.handle_response(operation, first_response);
+        queue.keep_doubt_across_epochs();
+        queue.renumber(1);
+
+        queue.next_to_send().unwrap();
+        let outcome = queue.handle_response(operation, BatchResponse::TooLarge);
+        assert_eq!(outcome, BatchOutcome::Abandoned { in_doubt });
+
+        // The batch is missing from the new epoch's sequence either way.
+        assert!(queue.prune_and_check_gap());
+    }
+}

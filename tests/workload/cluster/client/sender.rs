@@ -164,14 +164,15 @@ impl BatchSender {
                 continue;
             }
 
-            let values = queue.values_in_doubt();
-            self.epoch += 1;
-            queue.renumber(self.epoch);
-
             // A batch behind a gap was not written, unless it has overtaken the oldest one.
-            if !values.is_empty() && oldest.is_some_and(|value| self.may_be_overtaken(key, value)) {
-                self.cx.record_event(Action::Resend { key, values });
+            let has_doubt = !queue.values_in_doubt().is_empty();
+            if has_doubt && oldest.is_some_and(|value| self.may_be_overtaken(key, value)) {
+                self.record_resend(key);
             }
+
+            self.epoch += 1;
+            let queue = self.queues.get_mut(&key).expect("one queue per partition");
+            queue.renumber(self.epoch);
         }
     }
 
@@ -184,14 +185,21 @@ impl BatchSender {
             return;
         }
 
-        for (&key, queue) in &self.queues {
-            let values = queue.values_in_doubt();
-            if !values.is_empty() {
-                self.cx.record_event(Action::Resend { key, values });
-            }
+        for key in self.cx.all_keys() {
+            self.record_resend(key);
         }
         self.is_draining = false;
         self.start_epoch(self.id, self.epoch + 1);
+    }
+
+    /// Records that a partition's batches in doubt, if any, are sent again under a new epoch.
+    fn record_resend(&mut self, key: Key) {
+        let queue = self.queues.get_mut(&key).expect("one queue per partition");
+        let values = queue.values_in_doubt();
+        if !values.is_empty() {
+            queue.keep_doubt_across_epochs();
+            self.cx.record_event(Action::Resend { key, values });
+        }
     }
 
     /// Returns whether a crash allows later batches to overtake the one that begins with `value`.
