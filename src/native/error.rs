@@ -22,7 +22,8 @@ pub enum Kind {
     /// The broker rejected the request, with this Kafka error code.
     Broker(ErrorCode),
     /// The broker does not have the batches that came before this one in its partition: another
-    /// producer took this one's id, or acknowledged records were lost. The batch was not written.
+    /// producer took this one's id, or acknowledged records were lost. The batch was not written,
+    /// unless [`Error::may_be_written`] says so.
     Sequence,
     /// Record bytes that cannot be read, or records that do not fit a batch.
     Record(corelog_record::ErrorKind),
@@ -43,6 +44,8 @@ pub struct Error {
     mismatch: Option<Mismatch>,
     /// Whether the only cause is an earlier call that did not finish, or an abort.
     pub(crate) is_interruption: bool,
+    /// Whether the failed records may be in their partition all the same.
+    pub(crate) may_be_written: bool,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -53,6 +56,7 @@ impl Error {
             context: context.into(),
             mismatch: None,
             is_interruption: false,
+            may_be_written: false,
             source: None,
         }
     }
@@ -77,6 +81,7 @@ impl Error {
             context: context.into(),
             mismatch: None,
             is_interruption: false,
+            may_be_written: false,
             source: Some(Arc::new(source)),
         }
     }
@@ -119,6 +124,17 @@ impl Error {
             | Kind::Invalid
             | Kind::Closed => false,
         }
+    }
+
+    /// Returns whether records that a [`crate::Producer`] reports as failed may be in their
+    /// partition all the same, so that sending them again can duplicate them. That is possible with
+    /// any [`Kind`]: the broker may reject the retry of a batch whose first response was lost.
+    ///
+    /// It errs towards true: any attempt that failed with a retriable error counts.
+    ///
+    /// False in a transaction, whose commit decides. See [`Error::is_outcome_unknown`].
+    pub fn may_be_written(&self) -> bool {
+        self.may_be_written
     }
 
     /// Returns Kafka's error code, if the broker rejected the request.
@@ -170,10 +186,13 @@ impl fmt::Display for Error {
         if let Kind::Broker(code) = self.kind {
             write!(f, ": {code}")?;
         }
-        match &self.source {
-            Some(source) => write!(f, ": {source}"),
-            None => Ok(()),
+        if let Some(source) = &self.source {
+            write!(f, ": {source}")?;
         }
+        if self.may_be_written {
+            f.write_str(" (the records may have been written)")?;
+        }
+        Ok(())
     }
 }
 
@@ -202,6 +221,7 @@ impl From<ConnectError> for Error {
             context: error.context,
             mismatch: error.mismatch,
             is_interruption: false,
+            may_be_written: false,
             source: error.source,
         }
     }

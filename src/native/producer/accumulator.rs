@@ -340,12 +340,15 @@ impl RecordAccumulator {
 
     /// Returns an error if a record has failed, and its `Ack` has not returned that.
     pub(super) fn check_delivered(&self) -> Result<(), Error> {
-        self.unseen_failures.check()?;
-        // A driver that stops closes the accumulator before it fails its batches in flight.
-        if self.is_closed {
-            return Err(closed_error());
+        let unseen = self.unseen_failures.check();
+        if !self.is_closed {
+            return unseen;
         }
-        Ok(())
+
+        // A driver that stops closes the accumulator before it fails its batches in flight.
+        let mut error = unseen.err().unwrap_or_else(closed_error);
+        error.may_be_written = self.transaction.is_none();
+        Err(error)
     }
 
     /// Takes all unsent batches if the transaction has failed. They are taken in one step, because

@@ -135,6 +135,14 @@ impl CompletionGuard {
         }
     }
 
+    /// Returns `cause` as the error of the batch's records. In a transaction they are never in
+    /// doubt, because their failure aborts it.
+    pub(super) fn failure(&self, mut cause: Error, is_in_doubt: bool) -> Error {
+        let is_transactional = self.completion.unseen.is_none();
+        cause.may_be_written = is_in_doubt && !is_transactional;
+        cause
+    }
+
     fn complete(&self, result: Result<AppendedBatch, Error>) {
         self.completion.complete(self.record_count, result);
     }
@@ -142,7 +150,8 @@ impl CompletionGuard {
 
 impl Drop for CompletionGuard {
     fn drop(&mut self) {
-        self.complete(Err(closed_error()));
+        // The guard doesn't know whether its batch was sent.
+        self.complete(Err(self.failure(closed_error(), true)));
     }
 }
 

@@ -16,6 +16,7 @@
 //!   must complete first.
 //! - An earlier attempt may have written the batch that is rejected now. Then the batches after it
 //!   keep their sequences too, until the broker reports a gap.
+//! - The error of a failed batch says whether any attempt may have written it.
 //! - A new leader has all batches that were committed before it, and the old leader commits no
 //!   more. So batches without a response go to the new leader, as after a broken connection.
 //! - In a transaction, the coordinator assigns the epoch, and no batch gets a new sequence. A batch
@@ -76,6 +77,12 @@ struct InFlightBatch {
 impl InFlightBatch {
     fn awaits_retry(&self) -> bool {
         self.request_id.is_none() && !self.is_complete
+    }
+
+    /// Returns `cause` as this batch's error. An attempt that is under way may still write it.
+    fn failure(&self, cause: &Error) -> Error {
+        let is_in_doubt = self.may_be_written || self.request_id.is_some();
+        self.completion.failure(cause.clone(), is_in_doubt)
     }
 }
 
@@ -310,7 +317,11 @@ impl InFlightQueue {
 
     /// Stamps all incomplete batches with the current epoch and with new sequences.
     fn renumber_all(&mut self) {
+        // A gap in the sequences has kept the broker from writing these batches. Without
+        // sequences, nothing has.
+        let is_idempotent = self.is_idempotent();
         self.batches.retain(|batch| !batch.is_complete);
+
         for index in 0..self.batches.len() {
             let state = self.assign_sequence(self.batches[index].record_count);
             let batch = &mut self.batches[index];
@@ -319,7 +330,7 @@ impl InFlightQueue {
             batch.bytes = bytes.freeze();
             batch.generation = self.generation;
             batch.needs_new_sequence = false;
-            batch.may_be_written = false;
+            batch.may_be_written &= !is_idempotent;
         }
     }
 
@@ -408,6 +419,7 @@ impl InFlightQueue {
             | ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::PRODUCER_FENCED => {
                 let context = format!("{error}: the broker lacks this producer's earlier batches");
+                self.batches[index].request_id = None;
                 self.fail_all(&Error::new(Kind::Sequence, context));
             }
             _ if error.is_retriable() => {
@@ -418,7 +430,10 @@ impl InFlightQueue {
             }
             // An earlier attempt wrote the batch, so long ago that the broker no longer has its
             // offset.
-            ErrorCode::DUPLICATE_SEQUENCE_NUMBER => self.complete(index, Err(error)),
+            ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
+                self.batches[index].may_be_written = true;
+                self.fail(index, &error);
+            }
             // The broker has rejected this attempt for good, without writing it.
             code if code.0 > 0 => {
                 if self.batches[index].may_be_written {
@@ -426,7 +441,7 @@ impl InFlightQueue {
                 } else {
                     self.restart_sequences(index + 1)
                 }
-                self.complete(index, Err(error));
+                self.fail(index, &error);
                 self.begin_draining(None);
             }
             // Whether it was written is not known.
@@ -459,6 +474,13 @@ impl InFlightQueue {
         self.state = SendState::Paused(until);
     }
 
+    /// Fails the batch at `index`, whose last attempt the broker has rejected.
+    fn fail(&mut self, index: usize, error: &Error) {
+        self.batches[index].request_id = None;
+        let error = self.batches[index].failure(error);
+        self.complete(index, Err(error));
+    }
+
     /// Completes the batch at `index` with `result`, and drops the complete batches at the front of
     /// the queue.
     fn complete(&mut self, index: usize, result: Result<AppendedBatch, Error>) {
@@ -489,7 +511,7 @@ impl InFlightQueue {
                 batch.id,
                 batch.record_count,
                 &batch.completion,
-                Err(error.clone()),
+                Err(batch.failure(error)),
             );
         }
         self.restart_sequences(0);

@@ -14,6 +14,7 @@ use super::accumulator::{ProducerPartition, RecordAccumulator};
 use super::ack::{Ack, AppendedBatch};
 use super::in_flight::{InFlightQueue, ProducerIdentity};
 use super::record::Record;
+use super::unseen_failures::UnseenFailures;
 use crate::{Error, Kind};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -116,6 +117,11 @@ impl Fixture {
     async fn ack(&mut self, index: usize) -> Result<i64, Kind> {
         let ack = self.acks[index].take().unwrap().await;
         ack.map(|a| a.offset.0).map_err(|error| error.kind)
+    }
+
+    /// Returns the error of a record that has failed.
+    async fn error(&mut self, index: usize) -> Error {
+        self.acks[index].take().unwrap().await.unwrap_err()
     }
 
     fn is_pending(&mut self, index: usize) -> bool {
@@ -336,6 +342,115 @@ async fn what_was_given_up_is_fenced() {
     fixture.queue.fail_all(&error);
     assert_eq!(fixture.ack(1).await, Err(Kind::TimedOut));
     assert_eq!(epoch_and_sequence(&fixture.send(1)), (1, 0));
+}
+
+/// A rejection is about one attempt. It says nothing about an earlier one that got no response.
+#[tokio::test]
+async fn a_rejected_retry_says_that_the_records_may_be_written() {
+    let rejections = [
+        ErrorCode::MESSAGE_TOO_LARGE,
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode::UNKNOWN_PRODUCER_ID,
+        ErrorCode::INVALID_PRODUCER_EPOCH,
+    ];
+    for code in rejections {
+        for is_retry in [false, true] {
+            let mut fixture = Fixture::established(0);
+            fixture.send(1);
+            if is_retry {
+                fixture.respond(2, Err(Error::new(Kind::Disconnected, "a test")));
+                fixture.queue.pause(Instant::now());
+                fixture.resend().unwrap();
+            }
+
+            fixture.respond(fixture.last_request_id, Err(broker_error(code)));
+            let error = fixture.error(1).await;
+            assert_eq!(error.may_be_written(), is_retry, "{error}");
+            let text = error.to_string();
+            assert_eq!(text.contains("may have been written"), is_retry, "{text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn records_without_a_clear_response_may_be_written() {
+    for code in [
+        ErrorCode::DUPLICATE_SEQUENCE_NUMBER,
+        ErrorCode::UNKNOWN_SERVER_ERROR,
+    ] {
+        let mut fixture = Fixture::established(0);
+        fixture.send(1);
+        fixture.respond(2, Err(broker_error(code)));
+        assert!(fixture.error(1).await.may_be_written(), "{code}");
+    }
+
+    // The second batch fails with the first, while its request is under way.
+    let mut fixture = Fixture::established(0);
+    fixture.send(1);
+    fixture.send(1);
+    fixture.respond(2, Err(broker_error(ErrorCode::UNKNOWN_PRODUCER_ID)));
+    assert!(!fixture.error(1).await.may_be_written());
+    assert!(fixture.error(2).await.may_be_written());
+
+    // The producer's task ends while a request is under way.
+    fixture.send(1);
+    fixture.queue = InFlightQueue::new(None, 5);
+    assert!(fixture.error(3).await.may_be_written());
+}
+
+/// Without sequences, the broker writes a batch although it has rejected the one before it.
+#[tokio::test]
+async fn a_batch_without_sequences_may_be_written_after_a_rejected_one() {
+    let mut fixture = Fixture::new(0);
+    fixture.queue = InFlightQueue::new(None, 5);
+    fixture.send(1);
+    fixture.send(1);
+    fixture.respond(1, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
+    fixture.respond(2, Err(Error::new(Kind::Disconnected, "a test")));
+    fixture.queue.pause(Instant::now());
+    fixture.resend().unwrap();
+
+    fixture.respond(3, Err(broker_error(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
+    assert!(!fixture.error(0).await.may_be_written());
+    assert!(fixture.error(1).await.may_be_written());
+}
+
+#[tokio::test]
+async fn records_in_flight_may_be_written_when_the_driver_stops() {
+    let mut fixture = Fixture::established(0);
+    fixture.send(1);
+    fixture.accumulator.close();
+
+    let error = fixture.accumulator.check_delivered().unwrap_err();
+    assert_eq!(error.kind, Kind::Closed);
+    assert!(error.may_be_written());
+}
+
+#[tokio::test]
+async fn a_failed_record_of_a_transaction_is_never_in_doubt() {
+    let mut fixture = Fixture::new(0);
+    fixture.accumulator.begin_transaction(identity(7));
+    fixture.send(1);
+    fixture
+        .queue
+        .fail_all(&Error::new(Kind::TimedOut, "a test"));
+    assert!(!fixture.error(0).await.may_be_written());
+}
+
+#[test]
+fn a_sum_of_failures_may_be_written_if_any_of_them_may() {
+    for are_acks_dropped in [false, true] {
+        let failures = UnseenFailures::default();
+        let mut error = broker_error(ErrorCode::MESSAGE_TOO_LARGE);
+        for (batch_id, is_in_doubt) in [(1, false), (2, true)] {
+            error.may_be_written = is_in_doubt;
+            failures.add_batch(batch_id, 1, error.clone());
+            if are_acks_dropped {
+                failures.mark_acks_dropped(batch_id);
+            }
+            assert_eq!(failures.check().unwrap_err().may_be_written(), is_in_doubt);
+        }
+    }
 }
 
 #[tokio::test]

@@ -59,7 +59,7 @@ impl UnseenFailures {
     /// doubled, so that a lasting failure doesn't flood the log.
     pub(super) fn mark_acks_dropped(&self, batch_id: u64) {
         let mut counts = self.lock();
-        let Some(FailedRecords { count, error }) = counts.awaitable.remove(&batch_id) else {
+        let Some(FailedRecords { count, mut error }) = counts.awaitable.remove(&batch_id) else {
             return;
         };
 
@@ -68,6 +68,8 @@ impl UnseenFailures {
             error: error.clone(),
         });
         dropped.count += count;
+        dropped.error.may_be_written |= error.may_be_written;
+        error.may_be_written = dropped.error.may_be_written;
         let total = dropped.count;
 
         if total / 2 >= counts.reported_count {
@@ -87,7 +89,8 @@ impl UnseenFailures {
         };
 
         let total = all().map(|failed| failed.count).sum();
-        let error = undelivered_error(total, &first.error);
+        let mut error = undelivered_error(total, &first.error);
+        error.may_be_written = all().any(|failed| failed.error.may_be_written);
         counts.reported_count = total;
         Err(error)
     }
