@@ -65,8 +65,8 @@ struct InFlightBatch {
     generation: u64,
     /// Whether the batch was not written, and must get a sequence of the current generation.
     needs_new_sequence: bool,
-    /// Whether an earlier attempt may have written the batch.
-    may_be_written: bool,
+    /// The generation of the last attempt that may have written the batch, if there is one.
+    doubtful_generation: Option<u64>,
     /// Whether the batch has its result. It still counts as in flight until all earlier batches are
     /// complete.
     is_complete: bool,
@@ -79,9 +79,19 @@ impl InFlightBatch {
         self.request_id.is_none() && !self.is_complete
     }
 
+    /// Records that the last attempt may have written the batch.
+    fn mark_in_doubt(&mut self) {
+        self.doubtful_generation = Some(self.generation);
+    }
+
+    /// Returns whether an earlier attempt may have written the batch with its current sequence.
+    fn may_hold_its_sequence(&self) -> bool {
+        self.doubtful_generation == Some(self.generation)
+    }
+
     /// Returns `cause` as this batch's error. An attempt that is under way may still write it.
     fn failure(&self, cause: &Error) -> Error {
-        let is_in_doubt = self.may_be_written || self.request_id.is_some();
+        let is_in_doubt = self.doubtful_generation.is_some() || self.request_id.is_some();
         self.completion.failure(cause.clone(), is_in_doubt)
     }
 }
@@ -243,7 +253,7 @@ impl InFlightQueue {
             request_id: Some(request_id),
             generation: self.generation,
             needs_new_sequence: false,
-            may_be_written: false,
+            doubtful_generation: None,
             is_complete: false,
             _buffer_permit: unsent.buffer_permit,
         });
@@ -317,11 +327,7 @@ impl InFlightQueue {
 
     /// Stamps all incomplete batches with the current epoch and with new sequences.
     fn renumber_all(&mut self) {
-        // A gap in the sequences has kept the broker from writing these batches. Without
-        // sequences, nothing has.
-        let is_idempotent = self.is_idempotent();
         self.batches.retain(|batch| !batch.is_complete);
-
         for index in 0..self.batches.len() {
             let state = self.assign_sequence(self.batches[index].record_count);
             let batch = &mut self.batches[index];
@@ -330,7 +336,6 @@ impl InFlightQueue {
             batch.bytes = bytes.freeze();
             batch.generation = self.generation;
             batch.needs_new_sequence = false;
-            batch.may_be_written &= !is_idempotent;
         }
     }
 
@@ -424,19 +429,19 @@ impl InFlightQueue {
             }
             _ if error.is_retriable() => {
                 self.batches[index].request_id = None;
-                self.batches[index].may_be_written = true;
+                self.batches[index].mark_in_doubt();
                 self.last_error = Some(error.clone());
                 self.begin_draining(Some(error));
             }
             // An earlier attempt wrote the batch, so long ago that the broker no longer has its
             // offset.
             ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
-                self.batches[index].may_be_written = true;
+                self.batches[index].mark_in_doubt();
                 self.fail(index, &error);
             }
             // The broker has rejected this attempt for good, without writing it.
             code if code.0 > 0 => {
-                if self.batches[index].may_be_written {
+                if self.batches[index].may_hold_its_sequence() {
                     self.possible_gap_after = Some(self.batches[index].id);
                 } else {
                     self.restart_sequences(index + 1)

@@ -398,21 +398,27 @@ async fn records_without_a_clear_response_may_be_written() {
     assert!(fixture.error(3).await.may_be_written());
 }
 
-/// Without sequences, the broker writes a batch although it has rejected the one before it.
+/// A broker writes a batch after a rejected one if it has no sequence, or if the broker has
+/// forgotten the producer.
 #[tokio::test]
-async fn a_batch_without_sequences_may_be_written_after_a_rejected_one() {
-    let mut fixture = Fixture::new(0);
-    fixture.queue = InFlightQueue::new(None, 5);
-    fixture.send(1);
-    fixture.send(1);
-    fixture.respond(1, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
-    fixture.respond(2, Err(Error::new(Kind::Disconnected, "a test")));
-    fixture.queue.pause(Instant::now());
-    fixture.resend().unwrap();
+async fn a_batch_after_a_rejected_one_stays_in_doubt() {
+    for is_idempotent in [false, true] {
+        let mut fixture = Fixture::established(0);
+        if !is_idempotent {
+            fixture.queue = InFlightQueue::new(None, 5);
+        }
 
-    fixture.respond(3, Err(broker_error(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
-    assert!(!fixture.error(0).await.may_be_written());
-    assert!(fixture.error(1).await.may_be_written());
+        fixture.send(1);
+        fixture.send(1);
+        fixture.respond(2, Err(broker_error(ErrorCode::MESSAGE_TOO_LARGE)));
+        fixture.respond(3, Err(Error::new(Kind::Disconnected, "a test")));
+        fixture.queue.pause(Instant::now());
+        fixture.resend().unwrap();
+
+        fixture.respond(4, Err(broker_error(ErrorCode::TOPIC_AUTHORIZATION_FAILED)));
+        assert!(!fixture.error(1).await.may_be_written());
+        assert!(fixture.error(2).await.may_be_written());
+    }
 }
 
 #[tokio::test]
