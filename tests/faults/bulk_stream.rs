@@ -1,8 +1,11 @@
 //! A producer of large batches, which brokers write in bulk: directly to segments, bypassing the
 //! journal.
 
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::host::run_checked;
 use crate::metrics::metric_values;
 use crate::writer::RecordingProducer;
 use crate::{BrokerSetup, CheckedTopic, ClientLoad, ProducerMode, ScenarioRun, pause};
@@ -17,10 +20,20 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(3);
 /// How long to wait for bulk writes to appear in the metrics, which lag by a second or two. An
 /// earlier version of the broker may never write in bulk.
 const BULK_TIMEOUT: Duration = Duration::from_secs(5);
+const BULK_RATE_SETTING: &str = "log.bulk_bytes_per_second";
 
 /// Returns the setting that enables bulk writes at any throughput, for slow machines.
 pub(crate) fn bulk_at_any_rate() -> (&'static str, String) {
-    ("log.bulk_bytes_per_second", "0".to_owned())
+    (BULK_RATE_SETTING, "0".to_owned())
+}
+
+/// Returns whether a broker accepts [`bulk_at_any_rate`]. The earliest releases don't.
+///
+/// # Errors
+/// If the binary cannot be run.
+pub(crate) fn has_bulk_rate_setting(binary: &Path) -> Result<bool, String> {
+    let help = run_checked(Command::new(binary).args(["serve", "--help"]))?;
+    Ok(String::from_utf8_lossy(&help.stdout).contains(BULK_RATE_SETTING))
 }
 
 /// Adds a stream of large records to the load of every fifth round, starting with the second.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use corelog_client::Isolation;
 use tokio::time::timeout;
 
-use crate::bulk_stream::{add_bulk_stream, bulk_at_any_rate};
+use crate::bulk_stream::{add_bulk_stream, bulk_at_any_rate, has_bulk_rate_setting};
 use crate::cluster::TestCluster;
 use crate::transactor::TransactionalWriter;
 use crate::{CheckedTopic, PRODUCER_MODES, ScenarioRun, pause, remove_dir_if_exists};
@@ -73,9 +73,11 @@ async fn epoch(
         ("log.journal_file_bytes", journal.to_owned()),
         ("log.disk_reserve_bytes", "16MiB".to_owned()),
     ];
-    // Where transactions are the work, nodes may have an earlier version, which doesn't know these.
+    // Where transactions are the work, nodes may have an earlier version, which doesn't know this.
     if work == Work::Records {
         settings.push(("log.scrub_bytes_per_second", "256MiB".to_owned()));
+    }
+    if has_bulk_rate_setting(&run.plan.binary)? {
         settings.push(bulk_at_any_rate());
     }
 
