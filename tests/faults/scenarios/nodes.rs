@@ -77,7 +77,7 @@ async fn epoch(
     if work == Work::Records {
         settings.push(("log.scrub_bytes_per_second", "256MiB".to_owned()));
     }
-    if has_bulk_rate_setting(&run.plan.binary)? {
+    if work == Work::Records || has_bulk_rate_setting(&run.plan.binary)? {
         settings.push(bulk_at_any_rate());
     }
 
