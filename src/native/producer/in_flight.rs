@@ -13,7 +13,8 @@
 //!   batches after one that has timed out are given up too.
 //! - The batches after a rejected batch were not written, because they would have left a gap. They
 //!   get new sequences. The batches before it may have been written: they keep their sequences, and
-//!   must complete first.
+//!   must complete first. The exception is a broker that has forgotten the producer or lost the end
+//!   of its log. It accepts the gap, so a later batch whose response is lost is written twice.
 //! - An earlier attempt may have written the batch that is rejected now. Then the batches after it
 //!   keep their sequences too, until the broker reports a gap.
 //! - The error of a failed batch says whether any attempt may have written it.
@@ -63,7 +64,7 @@ struct InFlightBatch {
     /// The run of sequence numbers that the batch belongs to. See
     /// [`InFlightQueue::restart_sequences`].
     generation: u64,
-    /// Whether the batch was not written, and must get a sequence of the current generation.
+    /// Whether the batch must get a sequence of the current generation before its retry.
     needs_new_sequence: bool,
     /// The generation of the last attempt that may have written the batch, if there is one.
     doubtful_generation: Option<u64>,
@@ -424,6 +425,7 @@ impl InFlightQueue {
             | ErrorCode::INVALID_PRODUCER_EPOCH
             | ErrorCode::PRODUCER_FENCED => {
                 let context = format!("{error}: the broker lacks this producer's earlier batches");
+                // This attempt is over, so it leaves no doubt. Those of the other batches do.
                 self.batches[index].request_id = None;
                 self.fail_all(&Error::new(Kind::Sequence, context));
             }
