@@ -134,6 +134,11 @@ fn a_kept_log_ends_behind_the_batches_that_no_map_names() {
             log.kept_log_end(&kept).await.unwrap().unwrap().offset,
             Offset(6 * RECORDS)
         );
+        let newest = corelog_base::TimestampMs(999 + 6 * RECORDS);
+        assert_eq!(
+            log.kept_log_max_timestamp(&kept).await.unwrap(),
+            Some(newest)
+        );
 
         log.close().await.unwrap();
     });

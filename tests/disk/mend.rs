@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use corelog_base::{HardState, LogIndex, LogStart, Offset, Term};
+use corelog_base::{HardState, LogIndex, LogStart, Offset, Term, TimestampMs};
 use corelog_log::{BatchRead, ErrorKind, Log, LogEvent, SegmentHole, salvage, verify};
 use corelog_rt::Runtime;
 
@@ -338,6 +338,38 @@ fn a_log_that_was_given_up_stays_if_it_has_more_than_the_present_one() {
             assert!(lost < 10, "{lost}");
             assert_eq!(saved[0].lost, []);
         }
+    });
+}
+
+/// The records that only the journal has become a second kept log, which has no map.
+#[test]
+fn a_kept_log_is_dated_by_its_newest_record() {
+    in_temp_dir(|rt, path| async move {
+        let log = log(&rt, &path).await;
+        log.settle_all(GROUP).await.unwrap();
+        write_from(&log, ENTRIES + 1, 1).await;
+        let first_segment = segments(&path)[0].1.file_name().unwrap().to_owned();
+        let removed = log.set_group_aside(GROUP, TOPIC, PARTITION, None);
+        removed.await.unwrap();
+
+        let mut kept_logs = log.kept_logs(Some(TOPIC)).await.unwrap();
+        assert_eq!(kept_logs.len(), 2);
+        for kept in &kept_logs {
+            let end = log.kept_log_end(kept).await.unwrap().unwrap();
+            let newest = log.kept_log_max_timestamp(kept).await.unwrap();
+            assert_eq!(newest, Some(TimestampMs(999 + end.offset.0)));
+        }
+
+        // Any segment may have the newest record.
+        kept_logs.retain(|kept| kept.path.join(&first_segment).exists());
+        let segment = kept_logs[0].path.join(&first_segment);
+        fs::remove_file(segment.with_extension("map")).unwrap();
+        fs::write(segment, [0xff; 4096]).unwrap();
+        assert_eq!(
+            log.kept_log_max_timestamp(&kept_logs[0]).await.unwrap(),
+            None
+        );
+        log.close().await.unwrap();
     });
 }
 

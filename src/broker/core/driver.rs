@@ -10,10 +10,10 @@ use corelog_rt::{Gate, Runtime};
 
 use super::core::Core;
 use super::tier::log_confirmation;
-use super::{inspect, peers};
+use super::{inspect, peers, permit};
 use crate::api::{InspectionResult, ReplicaInspection};
 use crate::remote::{PeerRequest, PeerResponse, SegmentRequest};
-use crate::replica::{self, Replica};
+use crate::replica::{self, DeletionPermit, Replica};
 use crate::step::job::InstallSnapshotJob;
 use crate::util::fair_semaphore::FairSemaphore;
 use crate::{repair, replication};
@@ -67,6 +67,10 @@ impl repair::RepairDriver for Rc<Core> {
     fn is_topic_deleted(&self, topic: TopicId) -> bool {
         self.shard
             .with(|shard| shard.deleted_topics().topics().any(|(id, _)| *id == topic))
+    }
+
+    async fn request_permit(&self) -> Option<DeletionPermit> {
+        permit::quorum_read(self).await
     }
 
     async fn inspect_replica(

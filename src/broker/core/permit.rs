@@ -151,7 +151,7 @@ pub(crate) async fn compare_clocks(core: &Rc<Core>) {
 
 /// Performs one quorum read of the metadata, and returns the permit to delete. Returns `None` if no
 /// majority confirms the controller, this node does not catch up, or the members have changed.
-async fn quorum_read(core: &Rc<Core>) -> Option<DeletionPermit> {
+pub(super) async fn quorum_read(core: &Rc<Core>) -> Option<DeletionPermit> {
     let started = core.rt.now();
     // The predicate never ends the poll early, so each reachable member can respond.
     let witnesses = poll_members_and_clocks(core, |_, _| false).await;

@@ -196,7 +196,7 @@ pub(super) fn describe_trim(replica: &Replica, end: Offset) -> String {
     let mut text = format!(
         "The trim deletes at least {intact}. The corrupt range may have more: first save the local \
          ones with `corelog log salvage`, while the node is stopped. If other nodes have kept logs \
-         of this partition, salvage those first too: they may be intact, and the trim deletes them"
+         of this partition, salvage those first too: they may be intact, and the trim may delete them"
     );
     if uploaded_end > start {
         text += &format!(

@@ -299,7 +299,7 @@ impl BootState {
             // Forked logs are removed too, because the cluster will assign their ids again.
             if group < image.next_group() || self.forked.contains(&group) {
                 let key = PartitionKey { topic, partition };
-                removals.push(RemoveReplicaJob { group, key });
+                removals.push(RemoveReplicaJob::new(group, key));
             } else {
                 tracing::warn!(
                     topic_id = %topic,

@@ -11,7 +11,9 @@ use corelog_cluster::{
 use corelog_consensus::{
     Configuration, ConsensusInput, GroupSpec, RestoredRaftState, StateLoss, TargetConfiguration,
 };
-use corelog_log::{CompactionConfig, GroupConfig, JournalId, LogPosition, RestoredGroup};
+use corelog_log::{
+    CompactionConfig, GroupConfig, JournalId, LogPosition, RECOVERY_TERM_MIN, RestoredGroup,
+};
 
 use super::BootState;
 use super::{DeletedTopics, remote_voter_count, replica_count_in_log};
@@ -277,9 +279,11 @@ fn term_from_clock(now: TimestampMs) -> Term {
 }
 
 /// Returns the term in which a group continues without its lost replicas. It allows for the terms
-/// that those replicas may have skipped since `last_known`.
+/// that those replicas may have skipped since `last_known`. Whatever the clock shows, it is high
+/// enough to mark the log as recovered, which protects the kept logs of those replicas.
 pub(crate) fn recovery_term(now: TimestampMs, last_known: Term) -> Term {
-    term_from_clock(now).max(Term(last_known.0 + corelog_consensus::SKIPPED_TERMS_MAX))
+    let after_skips = Term(last_known.0 + corelog_consensus::SKIPPED_TERMS_MAX);
+    term_from_clock(now).max(after_skips).max(RECOVERY_TERM_MIN)
 }
 
 /// Returns the term in which a partition's only replica leads while it is read only.
@@ -487,6 +491,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn a_recovery_is_recognized_by_its_term_although_the_clock_was_reset() {
+        assert_eq!(recovery_term(TimestampMs(0), Term(5)), RECOVERY_TERM_MIN);
+    }
     use corelog_base::{NodeId, PartitionIndex};
     use corelog_cluster::MetadataImage;
     use corelog_log::CorruptRange;

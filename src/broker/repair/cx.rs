@@ -15,6 +15,7 @@ use crate::step::effects::Effects;
 use crate::step::job::InstallSnapshotJob;
 
 use crate::remote::{PeerResponse, SegmentRequest};
+use crate::replica::DeletionPermit;
 use crate::replication;
 use crate::view::View;
 
@@ -64,6 +65,10 @@ pub(crate) trait RepairDriver: replication::ReplicationDriver {
 
     /// Whether the metadata remembers that this topic was deleted.
     fn is_topic_deleted(&self, topic: TopicId) -> bool;
+
+    /// Catches up with the metadata by a quorum read, and returns the permit to delete. Returns
+    /// `None` if no controller quorum responds.
+    async fn request_permit(&self) -> Option<DeletionPermit>;
 
     /// Requests the state of a group's replica on `node`, which may be this node. Returns `None` if
     /// the node can't report it.

@@ -1,18 +1,22 @@
 //! Kept logs: the log of a replica that has left this node or was rebuilt is set aside, and not
 //! deleted at once.
 //!
-//! Such a log is deleted once a quorum of the partition's replicas confirms it. A replica confirms
-//! if it has committed the same records and has found no corruption, or if the topic starts after
-//! them. Until then the log stays, and the health report names it.
+//! Such a log is deleted in three cases. Until then it stays, and the health report names it.
+//!
+//! - A quorum of the partition's replicas confirms it. A replica confirms if it has committed the
+//!   same records and has found no corruption. It may have deleted these records since.
+//! - Its own records have expired (`kept_log_expiry.rs`).
+//! - Its topic is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, TopicId};
-use corelog_log::{KeptLog, LogEnd};
+use corelog_log::{KeptLog, Log, LogEnd};
 
 use super::cx::{RepairDriver, RepairEvent};
+use super::kept_log_expiry::KeptLogExpiry;
 use crate::api::{PartitionKey, ReplicaInspection};
 use crate::coordinators::partition_label;
 use crate::status::findings::{Finding, FindingKind, FindingSubject};
@@ -36,7 +40,7 @@ const SCRUB_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Deletes the log of a deleted topic's partition, or sets aside the log of a replica that has left
 /// this node. Retries until it succeeds, because the partition can't return to this node before.
 pub(crate) async fn remove_replica_files(core: &impl RepairDriver, job: RemoveReplicaJob) {
-    let RemoveReplicaJob { group, key } = job;
+    let RemoveReplicaJob { group, key, .. } = job;
     let PartitionKey { topic, partition } = key;
     let log = core.log();
 
@@ -57,8 +61,7 @@ pub(crate) async fn remove_replica_files(core: &impl RepairDriver, job: RemoveRe
         let outcome = if is_deleted {
             log.remove_group(group, topic, partition).await
         } else {
-            log.set_group_aside(group, topic, partition, confirmed)
-                .await
+            set_aside(log, &job, confirmed).await
         };
         let Err(error) = outcome else {
             break;
@@ -81,11 +84,27 @@ pub(crate) async fn remove_replica_files(core: &impl RepairDriver, job: RemoveRe
     core.repair(|cx| cx.events.push(RepairEvent::FilesRemoved(group, key)));
 }
 
+/// Sets aside the log of a replica that has left this node, unless it still ends at `confirmed`.
+async fn set_aside(
+    log: &Log,
+    job: &RemoveReplicaJob,
+    confirmed: Option<LogEnd>,
+) -> Result<(), corelog_log::Error> {
+    let PartitionKey { topic, partition } = job.key;
+    // The other history began without a recovery. Its terms would confirm this log as soon as its
+    // log start has passed the contradiction.
+    if job.is_contradicted {
+        log.mark_forked(topic, partition).await?;
+    }
+    log.set_group_aside(job.group, topic, partition, confirmed)
+        .await
+}
+
 /// Waits until no forked log occupies a partition's directory, and then lets the new replica start.
 /// A fork may have created the same partition as another group, on any core.
 pub(crate) async fn wait_for_partition_dir(
     core: &impl RepairDriver,
-    RemoveReplicaJob { group, key }: RemoveReplicaJob,
+    RemoveReplicaJob { group, key, .. }: RemoveReplicaJob,
 ) {
     while !matches!(
         core.log().is_forked(key.topic, key.partition).await,
@@ -173,7 +192,7 @@ async fn passes_scrub(core: &impl RepairDriver, node: NodeId, group: GroupId) ->
     false
 }
 
-/// The state of the task that deletes one core's kept logs once they are confirmed.
+/// The state of the task that deletes one core's kept logs once they are confirmed or have expired.
 #[derive(Default)]
 struct KeptLogSweeper {
     /// The topics that have kept logs, each with whether it has been in the image since this node
@@ -181,10 +200,11 @@ struct KeptLogSweeper {
     topics: BTreeMap<TopicId, bool>,
     /// The subjects that currently have a `kept_log` warning.
     reported: BTreeSet<FindingSubject>,
+    expiry: KeptLogExpiry,
 }
 
-/// Runs the task that deletes kept logs as they are confirmed, until the core stops. It must start
-/// only once the metadata is current.
+/// Runs the task that deletes kept logs, until the core stops. It must start only once the metadata
+/// is current.
 pub(crate) async fn sweep(core: &impl RepairDriver) {
     let mut sweeper = KeptLogSweeper::default();
     let kept_logs = loop {
@@ -231,7 +251,7 @@ impl KeptLogSweeper {
             let listed = core.log().kept_logs(Some(topic)).await;
             let mut must_revisit = listed.is_err();
             for kept in listed.unwrap_or_default() {
-                if let Some(subject) = try_delete(core, &kept, is_deleted).await {
+                if let Some(subject) = try_delete(core, &mut self.expiry, &kept, is_deleted).await {
                     remaining.entry(subject).or_default().push(kept.path);
                     must_revisit = true;
                 }
@@ -241,6 +261,9 @@ impl KeptLogSweeper {
                 self.topics.insert(topic, was_known || is_known);
             }
         }
+
+        let paths: BTreeSet<&Path> = remaining.values().flatten().map(PathBuf::as_path).collect();
+        self.expiry.retain(|path| paths.contains(path));
 
         core.repair(|cx| {
             for subject in std::mem::take(&mut self.reported) {
@@ -254,10 +277,11 @@ impl KeptLogSweeper {
     }
 }
 
-/// Deletes a kept log if its topic is deleted or a quorum confirms it. Returns the subject of the
-/// health warning if the log remains, and this core is responsible for it.
+/// Deletes a kept log if its topic is deleted, a quorum confirms it, or it has expired. Returns the
+/// subject of the health warning if the log remains, and this core is responsible for it.
 async fn try_delete(
     core: &impl RepairDriver,
+    expiry: &mut KeptLogExpiry,
     kept: &KeptLog,
     is_deleted: bool,
 ) -> Option<FindingSubject> {
@@ -287,8 +311,21 @@ async fn try_delete(
     let Ok(Some(end)) = core.log().kept_log_end(kept).await else {
         return Some(subject);
     };
-    if core.is_stopping() || !is_confirmed_by_quorum(core, key, end).await {
+    if core.is_stopping() {
         return Some(subject);
+    }
+
+    if !is_confirmed_by_quorum(core, key, end).await {
+        if !expiry.has_expired(core, kept, end).await {
+            return Some(subject);
+        }
+
+        let partition = core.repair(|cx| partition_label(cx.view.image, key));
+        let path = kept.path.display();
+        tracing::info!(
+            partition,
+            "deleting the kept log {path}: its records have expired"
+        );
     }
 
     match core.log().delete_kept_log(kept, Some((group, end))).await {

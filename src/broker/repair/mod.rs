@@ -11,6 +11,7 @@
 //! | `force` | force-reconfigures a partition to one replica |
 //! | `leaderless` | chooses that replica |
 //! | `kept_logs` | deletes the logs of former replicas, once a quorum confirms their records |
+//! | `kept_log_expiry` | finds that such a log's own records have expired |
 //! | `tiered_logs` | confirms such a log if its records are only in the bucket |
 //! | `recovery` | force-reconfigures a stopped node's groups when the controller quorum is lost |
 //!
@@ -22,6 +23,7 @@ pub(crate) mod batches;
 pub(crate) mod blocks;
 mod cx;
 pub(crate) mod force;
+mod kept_log_expiry;
 pub(crate) mod kept_logs;
 pub(crate) mod leaderless;
 pub(crate) mod recovery;

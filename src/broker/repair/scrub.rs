@@ -141,7 +141,11 @@ fn inspect(
 
     let is_intact = has_state && !is_corrupt && condition == ReplicaCondition::Serving;
     let holds_log = match inspection {
-        ReplicaInspection::HoldsLog(end) => is_intact && cx.log.has_committed(group, end),
+        // The log may have dropped the terms of uploaded records. `confirm_on_disk` reads them from
+        // the bucket.
+        ReplicaInspection::HoldsLog(end) => {
+            is_intact && (cx.log.has_committed(group, end) || ends_in_bucket(&view, group, end))
+        }
         ReplicaInspection::State | ReplicaInspection::Scrub => false,
     };
 

@@ -1,7 +1,7 @@
 //! The further conditions under which a tiered partition confirms a kept log.
 //!
-//! The log confirms every end below its start, because it takes those records for deleted. In a
-//! tiered partition they are still needed, and a recovery may have written others at their offsets.
+//! The log takes the records below its start for deleted. In a tiered partition they are still
+//! needed, so the bucket must have them.
 
 use corelog_base::GroupId;
 use corelog_log::LogEnd;

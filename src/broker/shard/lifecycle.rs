@@ -546,7 +546,7 @@ impl Shard {
         self.conditions.apply(group, ConditionEvent::Left);
         effects
             .jobs
-            .push(Job::AwaitDirectory(RemoveReplicaJob { group, key }));
+            .push(Job::AwaitDirectory(RemoveReplicaJob::new(group, key)));
     }
 
     /// Applies a topic's current settings to its replicas on this core, and to their logs.

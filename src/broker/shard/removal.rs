@@ -85,15 +85,18 @@ impl Shard {
             }
         }
 
+        let job = RemoveReplicaJob {
+            group,
+            key,
+            is_contradicted: self.view().consensus.refused_leader(group).is_some(),
+        };
         self.remove_replica(group, effects);
         self.conditions.apply(group, ConditionEvent::Left);
         self.repairs.forget_scrub(group);
         effects
             .consensus_inputs
             .push(ConsensusInput::Remove { group });
-        effects
-            .jobs
-            .push(Job::RemoveReplica(RemoveReplicaJob { group, key }));
+        effects.jobs.push(Job::RemoveReplica(job));
 
         // A metadata update may still be waiting for this group to start.
         self.mark_group_started(group, effects);

@@ -246,6 +246,19 @@ impl OffsetLookup {
 pub(crate) struct RemoveReplicaJob {
     pub(crate) group: GroupId,
     pub(crate) key: PartitionKey,
+    /// Whether a leader has contradicted records that the replica has committed.
+    pub(crate) is_contradicted: bool,
+}
+
+impl RemoveReplicaJob {
+    /// Returns the job for a replica that no leader has contradicted.
+    pub(crate) fn new(group: GroupId, key: PartitionKey) -> Self {
+        Self {
+            group,
+            key,
+            is_contradicted: false,
+        }
+    }
 }
 
 /// Writes or removes the spill files that hold one partition's aborted transactions.

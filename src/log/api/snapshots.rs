@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use corelog_base::{GroupId, HardState, LogStart, Offset, PartitionIndex, TopicId};
+use corelog_base::{GroupId, HardState, LogStart, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use crate::disk::layout::partition_dir_path;
 use crate::repair::forked;
@@ -149,8 +149,8 @@ impl Log {
         KeptLogs::new(self).group_end(group)
     }
 
-    /// Returns whether all records of another log, which ends at `end`, are committed in this group
-    /// or lie below its log start.
+    /// Returns whether this group has committed all records of another log, which ends at `end`.
+    /// It may have deleted them since. Returns false if its terms no longer prove that.
     pub fn has_committed(&self, group: GroupId, end: LogEnd) -> bool {
         KeptLogs::new(self).has_committed(group, end)
     }
@@ -194,9 +194,22 @@ impl Log {
         KeptLogs::new(self).kept_end(kept).await
     }
 
+    /// Returns the largest timestamp of the records in a log that was set aside, or None if a
+    /// segment is too corrupt to determine that. A segment without timestamps counts as just
+    /// written.
+    ///
+    /// # Errors
+    /// `Io`.
+    pub async fn kept_log_max_timestamp(
+        &self,
+        kept: &KeptLog,
+    ) -> Result<Option<TimestampMs>, Error> {
+        KeptLogs::new(self).max_timestamp(kept).await
+    }
+
     /// Deletes a log that was set aside.
     ///
-    /// With `confirmed`, the log is deleted only if it still has that end, because another log may
+    /// With `expected`, the log is deleted only if it still has that end, because another log may
     /// have taken its name. Without it, the log is deleted whatever it contains.
     ///
     /// # Errors
@@ -204,9 +217,9 @@ impl Log {
     pub async fn delete_kept_log(
         &self,
         kept: &KeptLog,
-        confirmed: Option<(GroupId, LogEnd)>,
+        expected: Option<(GroupId, LogEnd)>,
     ) -> Result<(), Error> {
-        KeptLogs::new(self).delete(kept, confirmed).await
+        KeptLogs::new(self).delete(kept, expected).await
     }
 
     /// Durably marks a partition's log as forked: a restored backup may have continued it as its

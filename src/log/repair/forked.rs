@@ -6,7 +6,7 @@
 //! the log's directory, and moves with the log when it is set aside.
 //!
 //! Startup creates the marker before any replica runs. `corelog cluster recover` and `corelog log
-//! recover` remove it.
+//! recover` remove it. A log that a leader has contradicted gets it too, when it is set aside.
 
 use std::path::Path;
 

@@ -6,44 +6,27 @@
 //! `PARTITION.N.kept`. Records that only the journal has go into a separate such directory, as one
 //! segment without a map. `corelog log salvage` reads both.
 //!
-//! The log never decides to delete a kept log. The broker does, once a quorum has committed the
-//! same records.
+//! The log never decides to delete a kept log. The broker does: once a quorum has committed the
+//! same records, once these have expired, or with its topic.
 
 use std::path::{Path, PathBuf};
 
-use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Term, TopicId};
+use corelog_base::{GroupId, LogIndex, Offset, PartitionIndex, Term, TimestampMs, TopicId};
 use corelog_rt::Runtime;
 
 use super::forked;
-use super::unmapped::{scan_log_end, scan_log_end_after_map};
+use super::log_end::LogEnd;
+use super::unmapped::{scan_batches, scan_batches_after_map};
 use crate::disk::dirs::{create_dir_durably, flush_parent_dir, list_dir, remove_dir_durably};
 use crate::disk::layout::{
     FORMER_LOG_SUFFIX, KEPT_LOG_SUFFIX, former_log_path, newest_generations, partition_dir_path,
     path_with_suffix, segment_path,
 };
+use crate::segment::map::SegmentMap;
 use crate::segment::map_file::read_map;
 use crate::settle::removal::remove_held_group;
 use crate::state::holds::GroupHold;
-use crate::{Error, ErrorKind, Log, TermStart};
-
-/// The end offset of a log, and the term of its last record. Two logs that have a record of the
-/// same term at the same offset are identical up to there.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LogEnd {
-    /// The offset after the last record, or 0 if the log has none.
-    pub offset: Offset,
-    /// The term in which the last record was written, or 0 if it is not known.
-    pub term: Term,
-}
-
-impl LogEnd {
-    /// Returns the end of a log at `offset`, and looks up the term of its last record in `terms`.
-    fn from_offset(offset: Offset, terms: &[TermStart]) -> Self {
-        let start = terms.iter().rfind(|start| start.offset < offset);
-        let term = start.map_or(Term(0), |start| start.term);
-        Self { offset, term }
-    }
-}
+use crate::{Error, ErrorKind, Log};
 
 /// The directory of a partition's earlier log, which was set aside instead of deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -84,14 +67,10 @@ impl<'a> KeptLogs<'a> {
             let Some(group_state) = state.groups.get(&group) else {
                 return false;
             };
-            if end.offset <= group_state.start.offset {
-                return true;
-            }
 
-            // Term 0 means that the term is unknown, which proves nothing.
-            let has_same_term =
-                end.term != Term(0) && LogEnd::from_offset(end.offset, &group_state.terms) == end;
-            has_same_term && end.offset <= group_state.committed_end()
+            let start = group_state.start.offset;
+            end.offset <= group_state.committed_end().max(start)
+                && end.is_in_history(&group_state.terms, start)
         })
     }
 
@@ -212,15 +191,16 @@ impl<'a> KeptLogs<'a> {
         };
 
         let path = segment_path(&kept.path, *base_offset, *generation);
-        let Ok(Some(map)) = read_map(&self.log.rt, &kept.path, *base_offset).await else {
-            return scan_log_end(self.log, &path).await;
+        let Some(map) = self.read_kept_map(kept, *base_offset).await? else {
+            let scanned = scan_batches(self.log, &path).await?;
+            return Ok(scanned.map(|batches| batches.end));
         };
 
         // Bulk batches may follow the bytes that the map covers.
         if !map.sealed
-            && let Some(end) = scan_log_end_after_map(self.log, &path, &map).await?
+            && let Some(batches) = scan_batches_after_map(self.log, &path, &map).await?
         {
-            return Ok(Some(end));
+            return Ok(Some(batches.end));
         }
 
         let end = map.settled.next_offset;
@@ -230,18 +210,64 @@ impl<'a> KeptLogs<'a> {
         Ok(Some(LogEnd::from_offset(end, &map.terms)))
     }
 
-    /// Deletes a kept log, unless it ends elsewhere than was confirmed. See
+    /// Returns the largest timestamp of a kept log's records. See [`Log::kept_log_max_timestamp`].
+    pub(crate) async fn max_timestamp(&self, kept: &KeptLog) -> Result<Option<TimestampMs>, Error> {
+        let mut max_timestamp = TimestampMs::NONE;
+        for (base_offset, generation) in
+            newest_generations(&list_dir(&self.log.rt, &kept.path).await?)
+        {
+            let path = segment_path(&kept.path, base_offset, generation);
+            let map = self.read_kept_map(kept, base_offset).await?;
+            let scanned = match &map {
+                Some(map) if map.sealed => None,
+                Some(map) => scan_batches_after_map(self.log, &path, map).await?,
+                None => scan_batches(self.log, &path).await?,
+            };
+            if map.is_none() && scanned.is_none() {
+                return Ok(None);
+            }
+
+            let mapped = map.filter(|map| map.settled_bytes > 0);
+            let by_map = mapped.map(|map| map.max_timestamp);
+            let by_scan = scanned.map(|batches| batches.max_timestamp);
+            max_timestamp = match by_map.max(by_scan) {
+                // The segment is empty.
+                None => max_timestamp,
+                Some(TimestampMs::NONE) => max_timestamp.max(self.log.rt.wall()),
+                Some(timestamp) => max_timestamp.max(timestamp),
+            };
+        }
+        Ok(Some(max_timestamp))
+    }
+
+    /// Reads the map of a kept log's segment. Returns `None` if it is missing or has no valid
+    /// record.
+    ///
+    /// # Errors
+    /// `Io`. A scan can't replace a map that may exist, because the map has the last records.
+    async fn read_kept_map(
+        &self,
+        kept: &KeptLog,
+        base_offset: Offset,
+    ) -> Result<Option<SegmentMap>, Error> {
+        match read_map(&self.log.rt, &kept.path, base_offset).await {
+            Err(error) if error.is_missing() => Ok(None),
+            read => read,
+        }
+    }
+
+    /// Deletes a kept log, unless it ends elsewhere than expected. See
     /// [`Log::delete_kept_log`].
     pub(crate) async fn delete(
         &self,
         kept: &KeptLog,
-        confirmed: Option<(GroupId, LogEnd)>,
+        expected: Option<(GroupId, LogEnd)>,
     ) -> Result<(), Error> {
-        let Some((group, end)) = confirmed else {
+        let Some((group, end)) = expected else {
             return remove_dir_durably(&self.log.rt, &kept.path).await;
         };
 
-        // Another log may have taken this name since the confirmation, so read the end again.
+        // Another log may have taken this name since the decision, so read the end again.
         let hold: GroupHold = self.log.hold(group).await;
         let removed = match self.kept_end(kept).await {
             Ok(Some(current_end)) if current_end == end => {

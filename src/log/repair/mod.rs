@@ -10,7 +10,7 @@
 //! | `BlockRepair`, `PlacedBatchRepair` | repair a segment in place |
 //! | `SegmentSender`, `SegmentReceiver` | copy sealed segments between replicas |
 //! | `SnapshotInstall` | replaces a group's log |
-//! | `FormerLog`, `KeptLogs` | keep a replaced log until its records are confirmed |
+//! | `FormerLog`, `KeptLogs` | keep a replaced log until its records are confirmed or expire |
 //!
 //! State that outlives one call is in the group's `RepairState`.
 
@@ -20,6 +20,7 @@ pub(crate) mod forked;
 pub(crate) mod former_log;
 mod journal_scrubber;
 pub(crate) mod kept_logs;
+pub(crate) mod log_end;
 pub(crate) mod placed;
 pub(crate) mod scrubber;
 pub(crate) mod segment_copy;

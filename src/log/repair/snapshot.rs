@@ -218,7 +218,8 @@ fn install_error(kind: ErrorKind, group: GroupId) -> Error {
 /// The treatment of a log that a snapshot replaces.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OldLogDisposal {
-    /// The log is deleted, because all of it lies below the new log start.
+    /// The log is deleted, because all of it lies below the new log start. The leader's history
+    /// had its records: a recovery removes all other members, so they get no snapshot.
     Delete,
     /// The log becomes the former log, which other replicas may need for repairs (`former_log.rs`).
     KeepForRepair,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use corelog_base::{Offset, Term};
+use corelog_base::{Offset, Term, TimestampMs};
 use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, File, OpenMode, timeout};
 
@@ -83,9 +83,30 @@ pub(super) async fn read_unmapped(
     Ok(())
 }
 
-/// Scans a segment without a map, and returns the end of its last batch. Returns `None` if the
-/// segment has no batch, or has bytes that are not a batch.
-pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd>, Error> {
+/// The summary of one or more consecutive batches, from their headers.
+#[derive(Clone, Copy)]
+pub(super) struct ScannedBatches {
+    pub(super) end: LogEnd,
+    pub(super) max_timestamp: TimestampMs,
+}
+
+impl ScannedBatches {
+    /// Returns the summary of the `earlier` batches and the next one, which has this header.
+    fn extend(earlier: Option<Self>, header: &BatchHeader) -> Self {
+        let earlier_timestamp = earlier.map_or(TimestampMs::NONE, |batches| batches.max_timestamp);
+        Self {
+            end: LogEnd {
+                offset: header.next_offset(),
+                term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
+            },
+            max_timestamp: earlier_timestamp.max(header.max_timestamp),
+        }
+    }
+}
+
+/// Scans the batches of a segment without a map. Returns `None` if the segment has no batch, or has
+/// bytes that are not a batch.
+pub(super) async fn scan_batches(log: &Log, path: &Path) -> Result<Option<ScannedBatches>, Error> {
     let io_error = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
     let bytes_max = log.with(|state| state.options.journal.entry_bytes_max());
@@ -94,7 +115,7 @@ pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd
         .map_err(io_error)?;
 
     let mut position = 0;
-    let mut end = None;
+    let mut scanned = None;
     let header_bytes = to_u64(SegmentFraming::Kafka.header_bytes());
     while let Some(header) = scanner
         .read_at(position, header_bytes)
@@ -104,22 +125,22 @@ pub(super) async fn scan_log_end(log: &Log, path: &Path) -> Result<Option<LogEnd
         let Ok(header) = BatchHeader::parse(&header) else {
             // Zeros are the padding after the last batch. Anything else is corruption.
             let is_padding = header.iter().all(|byte| *byte == 0);
-            return Ok(if is_padding { end } else { None });
+            return Ok(if is_padding { scanned } else { None });
         };
 
         position += u64::from(header.batch_bytes);
-        end = Some(log_end_after(&header));
+        scanned = Some(ScannedBatches::extend(scanned, &header));
     }
-    Ok(end)
+    Ok(scanned)
 }
 
-/// Returns the end of the last bulk batch that follows the bytes which `map` covers, or `None` if
-/// there is no such batch.
-pub(super) async fn scan_log_end_after_map(
+/// Scans the bulk batches that follow the bytes which `map` covers. Returns `None` if there is no
+/// such batch.
+pub(super) async fn scan_batches_after_map(
     log: &Log,
     path: &Path,
     map: &SegmentMap,
-) -> Result<Option<LogEnd>, Error> {
+) -> Result<Option<ScannedBatches>, Error> {
     let io_error = |e| Error::io("read segment", path, e);
     let opened = log.rt.open(path, OpenMode::Read).await.map_err(io_error)?;
     let bytes_max = log.with(|state| state.options.journal.entry_bytes_max());
@@ -129,7 +150,7 @@ pub(super) async fn scan_log_end_after_map(
 
     let mut position = map.settled_bytes;
     let mut next_offset = map.settled.next_offset;
-    let mut end = None;
+    let mut scanned = None;
     while let Some(header) = scanner
         .read_at(position, to_u64(BatchHeader::BYTES))
         .await
@@ -139,17 +160,9 @@ pub(super) async fn scan_log_end_after_map(
     {
         position += u64::from(header.batch_bytes);
         next_offset = header.next_offset();
-        end = Some(log_end_after(&header));
+        scanned = Some(ScannedBatches::extend(scanned, &header));
     }
-    Ok(end)
-}
-
-/// Returns the end of a log whose last batch has this header.
-fn log_end_after(header: &BatchHeader) -> LogEnd {
-    LogEnd {
-        offset: header.next_offset(),
-        term: Term(u64::try_from(header.leader_epoch.0).unwrap_or(0)),
-    }
+    Ok(scanned)
 }
 
 /// Reads a segment's file sequentially, without verifying chunk checksums.

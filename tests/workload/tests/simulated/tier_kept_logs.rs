@@ -1,4 +1,4 @@
-//! The logs of former replicas, after local retention has passed their end.
+//! The logs of former replicas, after the log start or local retention has passed their end.
 
 use corelog_base::{NodeId, Offset, OffsetNumbering};
 use corelog_simkafka::OperatorCommand;
@@ -20,36 +20,89 @@ fn has_kept_log(cluster: &TieredCluster, index: usize) -> bool {
         .any(|(path, _)| path.to_string_lossy().contains(".kept/"))
 }
 
+/// Writes five records to all three replicas, and five more to those on nodes 3 and 4. Then kills
+/// these two, and recovers the partition from node 0. Returns the end of the lost records.
+async fn lose_records(
+    cluster: &TieredCluster,
+    topic: &TieredTopic,
+    numbering: OffsetNumbering,
+) -> Offset {
+    let shared_end = topic.produce(5).await;
+    cluster.sleep_ms(500).await;
+
+    cluster.stop(0).await;
+    let lost_end = topic.produce(5).await;
+    cluster.node(3).kill();
+    cluster.node(4).kill();
+    cluster.start(0);
+
+    let recover = async || {
+        let offline = cluster.terminal().offline_partitions().await?.pop();
+        let elected = cluster
+            .terminal()
+            .force_election(offline.ok_or("not offline")?, numbering)
+            .await?;
+        elected.then_some(()).ok_or("not elected".to_owned())
+    };
+    cluster.sleep_ms(3000).await;
+    cluster.retry(recover).await;
+
+    topic.forget_from(shared_end);
+    topic.alter(&[("min.insync.replicas", "1")]).await;
+    lost_end
+}
+
+/// Checks that the kept logs of nodes 3 and 4 outlast a trim to `start`, and go once their own
+/// records have expired.
+async fn check_stay_until_expired(cluster: &TieredCluster, topic: &TieredTopic, start: Offset) {
+    topic.alter(&[("retention.ms", "3600000")]).await;
+    topic.trim(start).await;
+    cluster.sleep_ms(2 * SWEEP_MS).await;
+    assert!(has_kept_log(cluster, 3) && has_kept_log(cluster, 4));
+
+    let compacted = [("cleanup.policy", "compact"), ("retention.ms", "1000")];
+    if topic.state().is_none() {
+        topic.alter(&compacted).await;
+        cluster.sleep_ms(SWEEP_MS).await;
+        assert!(has_kept_log(cluster, 3) && has_kept_log(cluster, 4));
+    }
+
+    topic
+        .alter(&[("cleanup.policy", "delete"), compacted[1]])
+        .await;
+    let are_deleted = || !has_kept_log(cluster, 3) && !has_kept_log(cluster, 4);
+    cluster
+        .wait_until("the kept logs are deleted", are_deleted)
+        .await;
+}
+
 #[test]
-fn a_log_that_a_recovery_has_passed_over_stays_until_the_topic_start_passes_it() {
+fn a_log_that_a_recovery_has_passed_over_stays_until_its_own_records_expire() {
+    for numbering in [OffsetNumbering::Jump, OffsetNumbering::Keep] {
+        run_tiered(1, TieredOptions::new(5), async move |cluster| {
+            let topic = cluster
+                .create_topic_on("orders", &[3, 4, 0], &UNTIERED)
+                .await;
+            lose_records(cluster, &topic, numbering).await;
+            let end = topic.produce(10).await;
+
+            cluster.start(3);
+            cluster.start(4);
+            cluster.wait_until_healthy().await;
+            check_stay_until_expired(cluster, &topic, end).await;
+        });
+    }
+}
+
+#[test]
+fn the_bucket_does_not_confirm_a_log_that_a_recovery_has_passed_over() {
     run_tiered(1, TieredOptions::new(5), async |cluster| {
         let topic = cluster
             .create_topic_on("orders", &[3, 4, 0], &[("local.retention.ms", "-2")])
             .await;
-        let shared_end = topic.produce(5).await;
-        cluster.sleep_ms(500).await;
+        let lost_end = lose_records(cluster, &topic, OffsetNumbering::Keep).await;
 
-        cluster.stop(0).await;
-        let lost_end = topic.produce(5).await;
-        cluster.node(3).kill();
-        cluster.node(4).kill();
-        cluster.start(0);
-
-        let recover = async || {
-            let offline = cluster.terminal().offline_partitions().await?.pop();
-            let elected = cluster
-                .terminal()
-                .force_election(offline.ok_or("not offline")?, OffsetNumbering::Keep)
-                .await?;
-            elected.then_some(()).ok_or("not elected".to_owned())
-        };
-        cluster.sleep_ms(3000).await;
-        cluster.retry(recover).await;
-
-        topic.forget_from(shared_end);
-        topic
-            .alter(&[("local.retention.ms", "500"), ("min.insync.replicas", "1")])
-            .await;
+        topic.alter(&[("local.retention.ms", "500")]).await;
         assert_eq!(topic.produce(5).await, lost_end);
         topic.produce_until_dropped(topic.produce(5).await).await;
 
@@ -60,11 +113,31 @@ fn a_log_that_a_recovery_has_passed_over_stays_until_the_topic_start_passes_it()
         assert!(has_kept_log(cluster, 3) && has_kept_log(cluster, 4));
         topic.verify_from(Offset(0)).await;
 
-        topic.trim(lost_end).await;
-        let are_deleted = || !has_kept_log(cluster, 3) && !has_kept_log(cluster, 4);
-        cluster
-            .wait_until("the kept logs are deleted", are_deleted)
+        check_stay_until_expired(cluster, &topic, lost_end).await;
+    });
+}
+
+#[test]
+fn a_log_goes_once_the_partition_has_deleted_the_same_records() {
+    run_tiered(2, TieredOptions::new(3), async |cluster| {
+        let topic = cluster
+            .create_topic_on("orders", &[2, 0, 1], &UNTIERED)
             .await;
+        topic.produce(5).await;
+        cluster.sleep_ms(200).await;
+
+        // Another leader writes the next records, so the trim drops the term of the first ones.
+        cluster.stop(2).await;
+        let remaining = vec![NodeId(0), NodeId(1)];
+        cluster
+            .run(OperatorCommand::Reassign(topic.name, 0, Some(remaining)))
+            .await;
+        topic.trim(topic.produce(5).await).await;
+        cluster.sleep_ms(SWEEP_MS).await;
+
+        cluster.start(2);
+        cluster.sleep_ms(SWEEP_MS).await;
+        assert!(topic.replica(2).is_none() && !has_kept_log(cluster, 2));
     });
 }
 
