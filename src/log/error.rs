@@ -64,6 +64,15 @@ impl Error {
         source.is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
+    /// Returns whether a system call has failed for a reason that may pass, such as a lack of file
+    /// descriptors, memory or space.
+    ///
+    /// Such an error proves nothing about the data. The caller may retry or fail. It must not
+    /// report the data as lost, repair it, give it up, or take it for verified.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.kind, ErrorKind::Io | ErrorKind::DiskFull) && !self.is_data_loss()
+    }
+
     /// Returns whether the cause is a missing file, or data that the disk reports as lost.
     pub(crate) fn is_data_loss(&self) -> bool {
         self.source.as_ref().is_some_and(is_data_loss)
@@ -224,9 +233,11 @@ mod tests {
             assert!(is_data_loss(&io::Error::from_raw_os_error(code)), "{code}");
         }
 
-        // ENOMEM, EMFILE.
-        for code in [12, 24] {
-            assert!(!is_data_loss(&io::Error::from_raw_os_error(code)), "{code}");
+        // EINTR, EAGAIN, ENOMEM, EMFILE, ENOSPC, ETIMEDOUT.
+        for code in [4, 11, 12, 24, 28, 110] {
+            let source = io::Error::from_raw_os_error(code);
+            assert!(!is_data_loss(&source), "{code}");
+            assert!(Error::io("read", Path::new("/f"), source).is_transient());
         }
     }
 }

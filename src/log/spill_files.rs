@@ -33,6 +33,8 @@ const SUFFIX: &str = ".aside";
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SpillFileDefect {
     Missing,
+    /// The disk fails the read.
+    Unreadable,
     Corrupt,
 }
 
@@ -40,6 +42,7 @@ impl fmt::Display for SpillFileDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             SpillFileDefect::Missing => "is missing",
+            SpillFileDefect::Unreadable => "cannot be read",
             SpillFileDefect::Corrupt => "is corrupt",
         })
     }
@@ -168,8 +171,14 @@ impl<'a> SpillFiles<'a> {
             tracing::warn!("{path}: this list of aborted transactions {defect}");
         }
 
-        let error = Error::corrupt(CONTEXT, group, file.offsets_from(needed_from)).with_path(path);
-        self.log.report_corruption(&error);
+        let offsets = file.offsets_from(needed_from);
+        let error = Error::corrupt(CONTEXT, group, offsets.clone()).with_path(path);
+        match defect {
+            SpillFileDefect::Unreadable => self.log.report_hole(group, offsets),
+            SpillFileDefect::Missing | SpillFileDefect::Corrupt => {
+                self.log.report_corruption(&error)
+            }
+        }
         Err(error)
     }
 
@@ -261,7 +270,7 @@ pub(crate) async fn load_spill_file(
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(Err(SpillFileDefect::Missing));
         }
-        Err(error) if is_data_loss(&error) => return Ok(Err(SpillFileDefect::Corrupt)),
+        Err(error) if is_data_loss(&error) => return Ok(Err(SpillFileDefect::Unreadable)),
         Err(error) => return Err(Error::io("read list of aborted transactions", path, error)),
     };
 

@@ -40,7 +40,9 @@ pub enum LogEvent {
         group: GroupId,
         range: Range<Offset>,
     },
-    /// A read has failed, because the disk returns no data for these offsets.
+    /// A read has failed, because a file is missing or the disk reports these offsets as lost.
+    /// They may become readable again. A [transient](crate::Error::is_transient) error is never
+    /// reported.
     Unreadable {
         group: GroupId,
         range: Range<Offset>,

@@ -33,6 +33,7 @@ mod placed;
 mod pressure;
 mod scrub;
 mod start;
+mod transient;
 
 const RECORDS: i64 = 3;
 

@@ -219,6 +219,15 @@ fn execute_request(
     }
 
     match request {
+        DiskRequest::Open {
+            path,
+            mode: OpenMode::Read,
+        } => disk.check_read_of_path(path)?,
+        DiskRequest::Read { file, .. } => disk.check_read(*file)?,
+        _ => {}
+    }
+
+    match request {
         DiskRequest::Length(file) => Ok(DiskReply::Length(disk.file_len(*file))),
         DiskRequest::Read {
             file,

@@ -87,7 +87,7 @@ mod crash_test;
 mod stream_test;
 
 pub use disk::{
-    Bandwidth, Disk, DiskCallSite, DiskFaults, DiskProfile, DiskSnapshot, FileSnapshot,
+    Bandwidth, Disk, DiskCallSite, DiskFaults, DiskProfile, DiskSnapshot, FileSnapshot, ReadFault,
 };
 pub use executor::Sim;
 pub use host::Host;

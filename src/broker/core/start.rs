@@ -327,7 +327,8 @@ impl OpenedBroker {
 /// the node has started before, so that it must have such a log.
 ///
 /// # Errors
-/// If the log is lost or corrupt and the node has no peers, or this version cannot apply an entry.
+/// If the log is lost or corrupt and the node has no peers, if it can't be read at present, or if
+/// this version cannot apply an entry.
 async fn load_metadata(
     core: &Rc<Core>,
     restored: Option<&RestoredGroup>,
@@ -368,8 +369,8 @@ async fn load_metadata(
 enum MetadataReplayError {
     /// A part of the log cannot be read from the disk. Other nodes can replace it.
     Corrupt(String),
-    /// The start must fail: this version cannot apply an entry, or the only replica is known to be
-    /// corrupt.
+    /// The start must fail: this version cannot apply an entry, a read has failed for a reason that
+    /// may pass, or the only replica is known to be corrupt.
     Fatal(String),
 }
 
@@ -443,13 +444,16 @@ async fn replay_metadata(
     })
 }
 
-/// Reads metadata entries from the disk, and reports any failure as corruption.
+/// Reads metadata entries from the disk. A failure is corruption, unless it may pass.
 async fn read_entries(
     plan: EntryReadPlan,
     log: &Log,
 ) -> Result<Vec<corelog_base::LogEntry>, MetadataReplayError> {
-    let read = plan.run(log).await;
-    read.map_err(|error| MetadataReplayError::Corrupt(error.to_string()))
+    match plan.run(log).await {
+        Ok(entries) => Ok(entries),
+        Err(error) if error.is_transient() => Err(MetadataReplayError::Fatal(error.to_string())),
+        Err(error) => Err(MetadataReplayError::Corrupt(error.to_string())),
+    }
 }
 
 #[cfg(test)]

@@ -267,3 +267,47 @@ fn a_scrub_that_a_stop_interrupts_has_no_outcome() {
         assert!(!poll_scrub(&bench, group).await);
     });
 }
+
+/// The rescue of an internal partition gives up the records for which a learner returns `Storage`.
+#[test]
+fn a_replica_that_lacks_descriptors_does_not_deny_its_records() {
+    const EIO: i32 = 5;
+    const EMFILE: i32 = 24;
+
+    check(3, |bench| async move {
+        let (group, _) = corrupt_replica(&bench).await;
+        let core = &bench.core;
+        let error_with = async |errno| {
+            let suffix = "00000000000000000000.log";
+            let fault = corelog_sim::ReadFault { suffix, errno };
+            core.rt
+                .host()
+                .disk(|disk| disk.faults.read_fault = Some(fault));
+
+            let part = SegmentRequest::Records {
+                from: Offset(0),
+                skip: 0,
+                bytes: 100,
+            };
+            let frame = Frame::Request {
+                reply_core: corelog_base::CoreId(0),
+                slot: 7,
+                request: PeerRequest::Segment(group, part),
+            };
+            inbox::handle_peer_frame(core, NodeId(2), frame.encode().concat().into());
+            core.rt.sleep(Duration::from_millis(100)).await;
+
+            let mut sent = bench.take_sent().into_iter();
+            sent.find_map(|(_, frame)| match frame {
+                Frame::Response {
+                    response: PeerResponse::Segment(read),
+                    ..
+                } => read.err(),
+                _ => None,
+            })
+        };
+
+        assert_eq!(error_with(EMFILE).await, Some(Error::OffsetNotAvailable));
+        assert!(matches!(error_with(EIO).await, Some(Error::Storage(_))));
+    });
+}

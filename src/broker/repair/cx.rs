@@ -1,9 +1,10 @@
 //! The context and the events of a repair step, and the interface through which repair tasks use
 //! their core.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use corelog_base::{GroupId, HardState, NodeId, TopicId};
+use corelog_base::{GroupId, HardState, NodeId, Offset, TopicId};
 use corelog_consensus::StateLoss;
 use corelog_log::{Log, LogEnd, RestoredGroup};
 use corelog_rt::Gate;
@@ -49,6 +50,8 @@ pub(crate) enum RepairEvent {
     /// A log that was corrupt at startup accepts entries again. The replica restarts with it, and
     /// keeps all of its state.
     BatchesRepaired(Box<RestoredGroup>),
+    /// Offsets that were reported as unreadable are intact.
+    ReadableAgain(GroupId, Range<Offset>),
     /// The files of a former replica are deleted or set aside, so the partition may return to this
     /// node.
     FilesRemoved(GroupId, PartitionKey),

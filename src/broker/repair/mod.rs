@@ -8,6 +8,7 @@
 //! | `snapshot` | rebuilds a replica from its leader |
 //! | `segments` | fetches and serves the segments that belong to a snapshot |
 //! | `scrub` | reads and verifies a whole replica, when an operator is about to rely on it |
+//! | `recheck` | withdraws the report of an only replica's unreadable records once they are back |
 //! | `force` | force-reconfigures a partition to one replica |
 //! | `leaderless` | chooses that replica |
 //! | `kept_logs` | deletes the logs of former replicas, once a quorum confirms their records |
@@ -26,6 +27,7 @@ pub(crate) mod force;
 mod kept_log_expiry;
 pub(crate) mod kept_logs;
 pub(crate) mod leaderless;
+pub(crate) mod recheck;
 pub(crate) mod recovery;
 pub(crate) mod scrub;
 pub(crate) mod segments;

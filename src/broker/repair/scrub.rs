@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{GroupId, Offset};
-use corelog_log::ErrorKind;
+use corelog_log::{ErrorKind, SegmentHole};
 
 use super::blocks;
 use super::cx::{RepairContext, RepairDriver};
@@ -211,7 +211,7 @@ pub(crate) async fn run(core: &impl RepairDriver, group: GroupId, id: u64) {
 async fn scrub_segment(core: &impl RepairDriver, group: GroupId, offsets: Range<Offset>) -> bool {
     let log = core.log();
     let mut holes = Vec::new();
-    let corrupt = match log.find_holes(group, offsets.start..Offset(i64::MAX)).await {
+    let corrupt = match find_holes(core, group, offsets.start).await {
         Ok(found) => {
             holes.extend(found.into_iter().filter(|hole| hole.is_needed));
             holes.first().map(|hole| hole.offsets.clone())
@@ -219,6 +219,8 @@ async fn scrub_segment(core: &impl RepairDriver, group: GroupId, offsets: Range<
         // Retention and compaction don't wait for a scrub.
         Err(error) if error.kind == ErrorKind::OutOfRange => None,
         Err(_) if is_deleted_below(core, group, offsets.end) => None,
+        // The core is stopping, and the scrub will have no outcome.
+        Err(error) if error.is_transient() => None,
         // The log reports a lost file or map by itself.
         Err(_) => Some(offsets),
     };
@@ -235,4 +237,27 @@ async fn scrub_segment(core: &impl RepairDriver, group: GroupId, offsets: Range<
         log.report_hole(group, hole.offsets);
     }
     false
+}
+
+/// Returns the holes from offset `from` to the end of its segment. Retries after a transient error
+/// until the core stops, because such a segment is neither verified nor corrupt.
+async fn find_holes(
+    core: &impl RepairDriver,
+    group: GroupId,
+    from: Offset,
+) -> Result<Vec<SegmentHole>, corelog_log::Error> {
+    let mut has_warned = false;
+    loop {
+        let error = match core.log().find_holes(group, from..Offset(i64::MAX)).await {
+            Err(error) if error.is_transient() && !core.is_stopping() => error,
+            found => return found,
+        };
+
+        if !has_warned {
+            has_warned = true;
+            let partition = core.repair(|cx| cx.view.label(group));
+            tracing::warn!(partition, "cannot verify a segment yet: {error}");
+        }
+        core.sleep_unless_stopping(blocks::RETRY_DELAY).await;
+    }
 }

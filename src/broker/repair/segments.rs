@@ -114,7 +114,12 @@ pub(crate) async fn serve(core: &impl RepairDriver, job: ServeSegmentJob) {
             }
         }
 
-        let result = result.map_err(|error| Error::Storage(error.to_string()));
+        let result = result.map_err(|error| match job.request {
+            // `Storage` tells the requester that this replica lacks the records, and it may then
+            // give them up.
+            SegmentRequest::Records { .. } if error.is_transient() => Error::OffsetNotAvailable,
+            _ => Error::Storage(error.to_string()),
+        });
         core.repair(|cx| cx.effects.reply(job.reply_to, ShardReply::Segment(result)));
     }
 

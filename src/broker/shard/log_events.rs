@@ -11,6 +11,7 @@ use corelog_log::LogEvent;
 use super::shard::Shard;
 use crate::repair::blocks;
 use crate::step::effects::Effects;
+use crate::step::job::Job;
 
 impl Shard {
     /// Passes the log's events to consensus, to blocked replicas or to repair, and then processes
@@ -55,14 +56,36 @@ impl Shard {
                 LogEvent::Unreadable { group, range } if self.coordinators.is_loaded(group) => {
                     self.rescue_or_report(group, &range, effects);
                 }
-                LogEvent::Corrupt { group, range } | LogEvent::Unreadable { group, range } => {
-                    self.report_corruption(group, &range);
+                LogEvent::Corrupt { group, range } => self.report_corruption(group, &range),
+                LogEvent::Unreadable { group, range } => {
+                    self.report_unreadable(group, &range, effects)
                 }
             }
         }
 
         // Commit the newly durable entries in this turn, instead of the next one.
         self.flush_consensus(effects);
+    }
+
+    /// Reports unreadable records like corrupt ones, and has each new range read again later.
+    fn report_unreadable(&mut self, group: GroupId, range: &Range<Offset>, effects: &mut Effects) {
+        let is_recorded = |shard: &Self| {
+            let replica = shard.replicas.get(&group);
+            replica.is_some_and(|replica| {
+                replica
+                    .maintenance
+                    .corrupt_range_from(range.start)
+                    .is_some()
+            })
+        };
+
+        let was_recorded = is_recorded(self);
+        self.report_corruption(group, range);
+        if !was_recorded && is_recorded(self) {
+            effects
+                .jobs
+                .push(Job::RecheckUnreadable(group, range.start));
+        }
     }
 
     /// Reports corrupt records that no other replica can supply. Rolls the active segment if they

@@ -64,6 +64,13 @@ impl Shard {
                     replica.suspend_appends(reason, cx)
                 });
             }
+            RepairEvent::ReadableAgain(group, range) => {
+                self.repairs.forget_scrub(group);
+                let partition = self.view().label(group);
+                if let Some(replica) = self.replicas.get_mut(&group) {
+                    replica.maintenance.withdraw_corruption(&partition, &range);
+                }
+            }
             RepairEvent::FilesRemoved(group, key) => self.handle_files_removed(group, key, effects),
             RepairEvent::SnapshotPostponed(group, install_id) => {
                 self.raft.consensus.retry_snapshot(group, install_id)

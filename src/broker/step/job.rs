@@ -54,6 +54,8 @@ pub(crate) enum Job {
     RepairBlocks(GroupId),
     /// Replaces large batches that were found corrupt at startup.
     RepairBatches(Box<RepairBatchesJob>),
+    /// Reads an only replica's unreadable range, which begins at this offset, until it is intact.
+    RecheckUnreadable(GroupId, Offset),
     /// Reads and verifies all segments of a replica.
     Scrub {
         group: GroupId,

@@ -160,7 +160,7 @@ impl<'a> GroupReader<'a> {
     }
 
     /// Returns the map of the segment that begins at `base_offset`, from memory or else from disk.
-    /// An unreadable map or a truncated segment file is reported to the broker.
+    /// A lost map or a truncated segment file is reported to the broker.
     pub(crate) async fn segment_map(&self, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let group = self.group;
         let (cached, dir) = self.log.with(|state| {
@@ -185,6 +185,7 @@ impl<'a> GroupReader<'a> {
         self.log.with(|state| state.stats.disk_reads += 1);
         let map = match read_map(&self.log.rt, &dir, base_offset).await {
             Ok(Some(map)) => Arc::new(map),
+            Err(error) if error.is_transient() => return Err(error.with_group(group)),
             failure => {
                 let corrupt = self.log.report_lost_map(group, base_offset);
                 let error = failure.err().unwrap_or(corrupt);

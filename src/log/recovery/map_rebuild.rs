@@ -26,7 +26,7 @@ use crate::segment::framing::{SegmentFraming, parse_valid_batch};
 use crate::segment::map::SegmentMap;
 use crate::segment::map_file::{read_map_unless_lost, replace_map};
 use crate::segment::meta::SegmentMeta;
-use crate::{LogPosition, RestoredGroup, TermStart};
+use crate::{Error, LogPosition, RestoredGroup, TermStart};
 
 /// The size of one read from a segment.
 const WINDOW_BYTES: u64 = 4 << 20;
@@ -34,21 +34,23 @@ const WINDOW_BYTES: u64 = 4 << 20;
 const BATCH_BYTES_MAX: usize = 256 << 20;
 
 /// Rebuilds the missing maps of a group's compacted segments, and adds these segments to `scanned`.
-/// Skips segments below `log_start`, which will be deleted. Failures are only logged.
+/// Skips segments below `log_start`, which will be deleted. A segment that is lost or corrupt is
+/// only logged.
+///
+/// # Errors
+/// After a transient error. Going on without the segment would report its intact records as lost.
 pub(crate) async fn rebuild_compacted_maps(
     rt: &Runtime,
     dir: &Path,
     log_start: Offset,
     block_bytes: u32,
     scanned: &mut ScannedGroup,
-) {
+) -> Result<(), Error> {
     let mut unmapped = std::mem::take(&mut scanned.losses.unmapped);
     if unmapped.is_empty() {
-        return;
+        return Ok(());
     }
-    let Ok(entries) = list_dir(rt, dir).await else {
-        return;
-    };
+    let entries = list_dir(rt, dir).await?;
 
     let replaced: BTreeSet<&OsStr> = scanned
         .obsolete_files
@@ -84,11 +86,9 @@ pub(crate) async fn rebuild_compacted_maps(
             continue;
         }
 
-        let rebuilt = match read_map_unless_lost(rt, dir, next).await {
-            Ok(Some(next_map)) => {
-                rebuild_map(rt, dir, base, generation, &next_map, block_bytes).await
-            }
-            _ => Ok(None),
+        let rebuilt = match read_map_unless_lost(rt, dir, next).await? {
+            Some(next_map) => rebuild_map(rt, dir, base, generation, &next_map, block_bytes).await,
+            None => Ok(None),
         };
         match rebuilt {
             Ok(Some(map)) => {
@@ -96,9 +96,13 @@ pub(crate) async fn rebuild_compacted_maps(
                 scanned.segments.insert(slot, SegmentMeta::from_map(&map));
             }
             Ok(None) => tracing::error!("{} has lost its map and is corrupt", path.display()),
-            Err(error) => tracing::error!("rebuild the map of {}: {error}", path.display()),
+            Err(error) if is_data_loss(&error) => {
+                tracing::error!("rebuild the map of {}: {error}", path.display());
+            }
+            Err(error) => return Err(Error::io("rebuild the map of", &path, error)),
         }
     }
+    Ok(())
 }
 
 /// Creates an empty map in memory for the newest segment, if its map is lost and the journal refers

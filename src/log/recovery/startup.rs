@@ -69,7 +69,7 @@ pub(crate) async fn open_log(
         let partition_dir =
             partition_dir_path(&state.options.dir, restored.topic, restored.partition);
         let start = restored.start.offset;
-        rebuild_compacted_maps(&rt, &partition_dir, start, block_bytes, &mut scanned).await;
+        rebuild_compacted_maps(&rt, &partition_dir, start, block_bytes, &mut scanned).await?;
         rebuild_newest_map(&partition_dir, &restored, &mut scanned, rt.wall());
 
         let moved = restored.journal != journal_id;

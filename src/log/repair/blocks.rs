@@ -101,7 +101,7 @@ impl SegmentHole {
             let data = match segment.read_file(position, length).await {
                 // A disk that detects corruption fails the read. All of these chunks count as
                 // corrupt.
-                Err(error) if error.kind == ErrorKind::Io => Bytes::new(),
+                Err(error) if error.is_data_loss() => Bytes::new(),
                 data => data?,
             };
 
@@ -245,9 +245,10 @@ impl<'a> BlockRepair<'a> {
 
         for dir in dirs {
             let mut collector = collector.clone();
-            let read = read_unmapped(self.log, &dir, from, &mut collector).await;
-            if read.is_ok() && collector.is_full() {
-                return Ok(collector.collected.freeze());
+            match read_unmapped(self.log, &dir, from, &mut collector).await {
+                Ok(()) if collector.is_full() => return Ok(collector.collected.freeze()),
+                Err(error) if error.is_transient() => return Err(error),
+                _ => {}
             }
         }
         result

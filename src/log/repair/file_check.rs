@@ -161,7 +161,10 @@ impl<'a> FileCheck<'a> {
     }
 
     /// Reads all maps that were not read yet, and checks the files of aborted transactions. Reports
-    /// unreadable files and gaps between segments to the broker.
+    /// lost files and gaps between segments to the broker.
+    ///
+    /// # Errors
+    /// A transient error leaves the check incomplete. `Corrupt`, `Closed`, `NoSuchGroup`.
     async fn check_maps_and_spill_files(&self) -> Result<(), Error> {
         let group = self.group;
         let unread: Vec<Offset> = self.log.with(|state| {
@@ -173,9 +176,12 @@ impl<'a> FileCheck<'a> {
             if self.log.with(|state| state.disk.is_closing()) {
                 return Err(Error::new(ErrorKind::Closed, "check files"));
             }
-            // This call itself reports an unreadable map, and a file that is shorter than its map
-            // records.
-            drop(self.reader().segment_map(base_offset).await);
+            // This call itself reports a lost map, and a file that is shorter than its map records.
+            if let Err(error) = self.reader().segment_map(base_offset).await
+                && error.is_transient()
+            {
+                return Err(error);
+            }
         }
 
         let gaps: Vec<Range<Offset>> = self.log.with(|state| {

@@ -23,8 +23,21 @@ impl ScrubPass {
         let expected = log.with(|state| state.journal.begin_scrub());
         let mut valid_frames = IntactFrames::default();
         for (path, end) in &expected.files {
-            self.scrub_journal_file(&expected, path, *end, &mut valid_frames)
-                .await?;
+            match self
+                .scrub_journal_file(&expected, path, *end, &mut valid_frames)
+                .await
+            {
+                Ok(()) => {}
+                // The rest of the file counts as missing. It is not read, because each failing read
+                // may take seconds.
+                Err(error) if error.is_data_loss() => {}
+                // The next pass checks these frames too.
+                Err(error) if error.is_transient() => {
+                    tracing::warn!("cannot scrub the journal: {error}");
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
         }
 
         let is_corrupt = log.with(|state| {
@@ -48,8 +61,10 @@ impl ScrubPass {
         Ok(())
     }
 
-    /// Reads a journal file up to position `end`, and adds its intact frames to `valid_frames`. An
-    /// unreadable file has none.
+    /// Reads a journal file up to position `end`, and adds its intact frames to `valid_frames`.
+    ///
+    /// # Errors
+    /// `Io` at the first failed read. `Closed`.
     async fn scrub_journal_file(
         &self,
         expected: &FramesToScrub,
@@ -57,21 +72,15 @@ impl ScrubPass {
         end: u64,
         valid_frames: &mut IntactFrames,
     ) -> Result<(), Error> {
-        let Ok(mut reader) = JournalFileReader::open(&self.log.rt, path, SCRUB_READ_BYTES).await
-        else {
-            return Ok(());
-        };
+        let mut reader = JournalFileReader::open(&self.log.rt, path, SCRUB_READ_BYTES).await?;
         reader.set_job(self.job.clone());
 
         let mut position = 0;
         let mut throttled_position = 0;
         while position < end {
-            match reader.read_frame(position, expected.id).await {
-                // Stop, because each failing read may take seconds. The rest of the file counts as
-                // missing.
-                Err(_) => break,
-                Ok(Some((header, _))) if header.sequence > expected.last_sequence => break,
-                Ok(Some((header, _))) => {
+            match reader.read_frame(position, expected.id).await? {
+                Some((header, _)) if header.sequence > expected.last_sequence => break,
+                Some((header, _)) => {
                     valid_frames.sequences.push(header.sequence);
                     let generation_first = header.generation_first;
                     let continues_after = header.continues_after;
@@ -80,7 +89,7 @@ impl ScrubPass {
                         .insert(generation_first, continues_after);
                     position += u64::from(header.bytes);
                 }
-                Ok(None) => position += SCAN_STEP_BYTES,
+                None => position += SCAN_STEP_BYTES,
             }
 
             if position - throttled_position >= SCRUB_READ_BYTES {

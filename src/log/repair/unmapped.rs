@@ -56,7 +56,10 @@ pub(super) async fn read_unmapped(
 
         let path = segment_path(dir, *base_offset, *generation);
         // If a part of the map is readable, its index saves scanning the segment from its start.
-        let map = read_map(&log.rt, dir, *base_offset).await.ok().flatten();
+        let map = match read_map(&log.rt, dir, *base_offset).await {
+            Err(error) if error.is_data_loss() => None,
+            read => read?,
+        };
         let map = map.filter(|map| map.generation == *generation);
         let opened = log.rt.open(&path, OpenMode::Read).await;
         let file = opened.map_err(|e| Error::io("open segment", &path, e))?;

@@ -14,19 +14,19 @@ use corelog_base::{ColdSort, EntryKind, GroupId, LogEntry, Offset, PartitionInde
 use corelog_record::BatchHeader;
 use corelog_rt::{AlignedBuf, BoxFuture, File, OpenMode, Runtime};
 
-use super::verify::list_journals;
+use super::verify::{list_journals, read_map_bytes};
 use crate::codec::{round_up, to_u64, to_usize};
 use crate::disk::bad_blocks::read_zeroing_bad_blocks;
 use crate::disk::dirs::list_dir;
 use crate::disk::layout::{
     compacted_segment_files, files_by_offset, map_path, newest_generations, segment_path,
 };
+use crate::error::is_data_loss;
 use crate::recovery::leftovers::scan_compacted_segments;
 use crate::recovery::scan::scan_read_only;
 use crate::repair::kept_logs::list_earlier_logs;
 use crate::segment::framing::{SegmentFraming, parse_valid_batch};
 use crate::segment::map_codec::parse_map;
-use crate::segment::map_file::read_map_file;
 use crate::{Error, KeptLog, RestoredGroup};
 
 /// The size of one read from a segment.
@@ -221,7 +221,7 @@ async fn read_segment(
 
     let path = map_path(log_dir, base);
     // Without the map, only the tail is missing.
-    let map_bytes = read_map_file(rt, &path).await.unwrap_or_default();
+    let map_bytes = read_map_bytes(rt, &path).await?;
     let map = parse_map(&map_bytes).map;
 
     let mut unmapped = Vec::new();
@@ -233,7 +233,7 @@ async fn read_segment(
     Ok((bytes, map.map(|map| map.settled.next_offset), unmapped))
 }
 
-/// Reads a whole file, with zeros for the parts that cannot be read.
+/// Reads a whole file, with zeros for the parts that the disk has lost.
 async fn read_file_lossy(file: &File) -> std::io::Result<Vec<u8>> {
     let length = file.bytes().await?;
     let block_bytes = u64::from(file.alignment());
@@ -248,7 +248,10 @@ async fn read_file_lossy(file: &File) -> std::io::Result<Vec<u8>> {
             Ok(()) if buf.is_empty() => break,
             Ok(()) => bytes.extend_from_slice(&buf),
             // Continue, because later parts may be readable.
-            Err(_) => bytes.resize(bytes.len() + to_usize(read_bytes), 0),
+            Err(error) if is_data_loss(&error) => {
+                bytes.resize(bytes.len() + to_usize(read_bytes), 0)
+            }
+            Err(error) => return Err(error),
         }
         position += read_bytes;
     }

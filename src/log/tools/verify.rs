@@ -286,7 +286,7 @@ async fn check_partition_dir(
 }
 
 /// Returns the bytes of a map file. They are empty if the file is missing or unreadable.
-async fn read_map_bytes(rt: &Runtime, path: &Path) -> Result<Vec<u8>, Error> {
+pub(super) async fn read_map_bytes(rt: &Runtime, path: &Path) -> Result<Vec<u8>, Error> {
     match read_map_file(rt, path).await {
         Err(error) if is_data_loss(&error) => Ok(Vec::new()),
         read => read.map_err(|e| Error::io("read segment map", path, e)),

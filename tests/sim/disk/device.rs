@@ -21,6 +21,8 @@ use super::tree::{DirectoryTree, Inode};
 pub struct DiskFaults {
     /// The rate at which reads fail with EIO.
     pub read_errors_ppm: u32,
+    /// Fails all reads of some files.
+    pub read_fault: Option<ReadFault>,
     /// The rate at which writes fail with EIO. A failed write may have changed any of its sectors.
     pub write_errors_ppm: u32,
     /// The rate at which flushes and commits fail with EIO.
@@ -38,6 +40,15 @@ pub struct DiskFaults {
     pub fail_at: Option<(DiskCallSite, u64)>,
     /// Whether commits and flushes report success without making anything durable.
     pub ignores_flushes: bool,
+}
+
+/// An error with which each read of some files fails, and each attempt to open them for reading.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReadFault {
+    /// The end of the paths of these files.
+    pub suffix: &'static str,
+    /// Linux's number of the error.
+    pub errno: i32,
 }
 
 /// A kind of disk operation, and the source line that issues it.
@@ -153,6 +164,29 @@ impl Disk {
             .iter()
             .flat_map(|dir| self.tree.walk_below(dir));
         stalled.any(|(_, inode)| inode == file)
+    }
+
+    /// Fails if the injected [`ReadFault`] applies to the file at `path`.
+    pub(crate) fn check_read_of_path(&self, path: &Path) -> io::Result<()> {
+        match self.faults.read_fault {
+            Some(fault) if path.to_string_lossy().ends_with(fault.suffix) => {
+                Err(io::Error::from_raw_os_error(fault.errno))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the injected [`ReadFault`] applies to an open file.
+    pub(crate) fn check_read(&self, file: Inode) -> io::Result<()> {
+        if self.faults.read_fault.is_none() {
+            return Ok(());
+        }
+
+        let mut entries = self.tree.walk().into_iter();
+        match entries.find(|(_, inode)| *inode == file) {
+            Some((path, _)) => self.check_read_of_path(&path),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether no directory entry refers to `file`.

@@ -14,7 +14,7 @@ mod disk_test;
 
 pub use bandwidth::Bandwidth;
 pub(crate) use device::injected_io_error;
-pub use device::{Disk, DiskCallSite, DiskFaults};
+pub use device::{Disk, DiskCallSite, DiskFaults, ReadFault};
 pub(crate) use image::WriteData;
 pub use profile::DiskProfile;
 pub use snapshot::{DiskSnapshot, FileSnapshot};

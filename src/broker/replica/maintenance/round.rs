@@ -71,6 +71,11 @@ impl MaintenanceState {
             .reduce(|span, next| span.start..span.end.max(next.end))
     }
 
+    /// Returns the known corrupt range that begins at `start`.
+    pub(crate) fn corrupt_range_from(&self, start: Offset) -> Option<Range<Offset>> {
+        Some(start..*self.corrupt_ranges.get(&start)?)
+    }
+
     /// Returns how many of these offsets are known to be corrupt.
     pub(crate) fn corrupt_count(&self, offsets: Range<Offset>) -> u64 {
         let mut count = 0;
@@ -104,6 +109,16 @@ impl MaintenanceState {
                 "offsets {start} to {end} are corrupt on disk: reads of them are refused"
             );
         }
+    }
+
+    /// Removes a range that was unreadable, and has been verified since.
+    pub(crate) fn withdraw_corruption(&mut self, partition: &str, range: &Range<Offset>) {
+        let Range { start, end } = range;
+        self.corrupt_ranges.remove(start);
+        tracing::info!(
+            partition,
+            "offsets {start} to {end} are readable again, and intact"
+        );
     }
 }
 

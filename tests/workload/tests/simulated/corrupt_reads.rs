@@ -1,8 +1,13 @@
-//! Fetches of records that are corrupt on the disk of their only replica.
+//! Fetches of records that are corrupt or unreadable on the disk of their only replica.
 
-use corelog_base::Offset;
+use corelog_base::{NodeId, Offset};
 use corelog_broker::{Error, Isolation};
-use corelog_workload::cluster::tiered::{TieredOptions, run_tiered};
+use corelog_sim::ReadFault;
+use corelog_simkafka::OperatorCommand;
+use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
+
+const EIO: i32 = 5;
+const EMFILE: i32 = 24;
 
 /// A fetch session skips a partition that has no more records, and would never report the error.
 #[test]
@@ -44,5 +49,83 @@ fn a_read_that_ends_before_corrupt_records_has_not_reached_the_end() {
             matches!(error, Error::Storage(_)) && next == corrupt,
             "{error}"
         );
+    });
+}
+
+/// Creates a topic with several segments, and restarts node 0, so that it has none of them open.
+async fn topic_on_disk(cluster: &TieredCluster) -> TieredTopic {
+    let configs = [
+        ("remote.storage.enable", "false"),
+        ("local.retention.ms", "-2"),
+    ];
+    let topic = cluster.create_topic("orders", &configs).await;
+    for _ in 0..3 {
+        topic.produce(10).await;
+        cluster.sleep_ms(400).await;
+    }
+
+    cluster.stop(0).await;
+    cluster.start(0);
+    cluster.wait_until_healthy().await;
+    topic
+}
+
+/// Makes node 0 fail to read the first segment of each log with this error, or ends that fault.
+fn fail_first_segments(cluster: &TieredCluster, errno: Option<i32>) {
+    let suffix = "/00000000000000000000.log";
+    let fault = errno.map(|errno| ReadFault { suffix, errno });
+    cluster
+        .node(0)
+        .host
+        .disk(|disk| disk.faults.read_fault = fault);
+}
+
+async fn is_called_corrupt(cluster: &TieredCluster) -> bool {
+    let problems = cluster.terminal().health().await.unwrap().problems;
+    problems
+        .iter()
+        .any(|problem| problem.message.contains("corrupt"))
+}
+
+#[test]
+fn records_are_called_corrupt_only_while_the_disk_reports_them_as_lost() {
+    for errno in [EMFILE, EIO] {
+        run_tiered(1, TieredOptions::new(1), async move |cluster| {
+            let topic = topic_on_disk(cluster).await;
+            fail_first_segments(cluster, Some(errno));
+            let fetched = topic.fetch(Offset(0), Isolation::Uncommitted).await;
+            assert!(matches!(fetched, Err(Error::Storage(_))));
+            cluster.sleep_ms(10_000).await;
+            assert_eq!(is_called_corrupt(cluster).await, errno == EIO);
+
+            fail_first_segments(cluster, None);
+            cluster.sleep_ms(10_000).await;
+            assert!(!is_called_corrupt(cluster).await);
+            topic.verify_from(Offset(0)).await;
+        });
+    }
+}
+
+/// The other replicas' logs are deleted once the remaining one has verified its segments.
+#[test]
+fn a_scrub_waits_until_a_transient_error_has_passed() {
+    run_tiered(1, TieredOptions::new(3), async |cluster| {
+        let topic = topic_on_disk(cluster).await;
+        let has_kept_log = || {
+            let files = cluster.node(1).host.disk(|disk| disk.files());
+            files
+                .iter()
+                .any(|(path, _)| path.to_string_lossy().contains(".kept/"))
+        };
+
+        fail_first_segments(cluster, Some(EMFILE));
+        let shrink = OperatorCommand::Reassign(topic.name, 0, Some(vec![NodeId(0)]));
+        cluster.run(shrink).await;
+        cluster.sleep_ms(20_000).await;
+        assert!(has_kept_log());
+
+        fail_first_segments(cluster, None);
+        cluster.sleep_ms(20_000).await;
+        assert!(!has_kept_log() && !is_called_corrupt(cluster).await);
     });
 }
