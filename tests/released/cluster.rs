@@ -245,7 +245,12 @@ fn check_files(name: &str, data: &Path, expected: &Value, node: u16) {
         assert!(before < counter && counter < AGE_JUMP, "{name}: {counter}");
     }
 
-    for (path, sum) in expected["kept"][&key].as_object().into_iter().flatten() {
+    check_kept_logs(name, data, &expected["kept"][&key]);
+}
+
+/// Compares the segments of kept logs with `sums`, which has the CRC-32 for each path in `data`.
+pub(crate) fn check_kept_logs(name: &str, data: &Path, sums: &Value) {
+    for (path, sum) in sums.as_object().into_iter().flatten() {
         let mut crc = flate2::Crc::new();
         crc.update(&fs::read(data.join(path)).expect("the kept log is there"));
         assert_eq!(*sum, format!("{:08x}", crc.sum()), "{name} {path}");

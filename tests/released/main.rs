@@ -6,6 +6,7 @@ mod mirror;
 mod node;
 mod pair;
 mod records;
+mod recovered;
 mod secure;
 mod tiered;
 
@@ -42,6 +43,8 @@ cluster_tests! {
     mirror_3d94421_killed: "3d94421-mirror" "killed",
     tiered_b85ab277_stopped: "b85ab277-tiered" "stopped",
     tiered_b85ab277_killed: "b85ab277-tiered" "killed",
+    recovered_5fe16b62_stopped: "5fe16b62-recovered" "stopped",
+    recovered_5fe16b62_killed: "5fe16b62-recovered" "killed",
 }
 
 async fn check_archive(archive: &str, variant: &str) {
@@ -52,6 +55,8 @@ async fn check_archive(archive: &str, variant: &str) {
         mirror::check(&facts, variant).await;
     } else if facts.get("tiered").is_some() {
         tiered::check(&facts, variant).await;
+    } else if facts.get("recovered").is_some() {
+        recovered::check(&facts, variant).await;
     } else {
         cluster::together(&facts, variant).await;
         cluster::alone(&facts, variant).await;
@@ -100,7 +105,7 @@ fn archives() -> (Vec<Value>, Vec<Value>) {
     // This archive has no JSON: `tests/cli/upgrade.rs` opens it.
     let files = files.filter(|file| file != "e170bba.tar.gz");
     let facts = files.filter_map(|file| file.strip_suffix(".tar.gz").map(facts_of));
-    let of_clusters = ["nodes", "secure", "mirror", "tiered"];
+    let of_clusters = ["nodes", "secure", "mirror", "tiered", "recovered"];
     facts.partition(|facts| of_clusters.iter().any(|key| facts.get(key).is_some()))
 }
 

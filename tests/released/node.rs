@@ -219,7 +219,7 @@ impl NodeClient {
 }
 
 /// Returns the names and values of the configs that come from one of `sources`.
-fn configs_from_sources(
+pub(crate) fn configs_from_sources(
     configs: Vec<ConfigEntry>,
     sources: &[ConfigSource],
 ) -> BTreeMap<String, Option<String>> {

@@ -30,23 +30,18 @@ const SHORT_INTERVALS: &str =
     "-s tier.upload_delay_ms_max=1s -s broker.log.retention.check.interval.ms=500";
 
 /// The unpacked folders of one variant, and what must be in them.
-struct TieredSite<'a> {
-    facts: &'a Value,
-    expected: &'a Value,
+pub(crate) struct TieredSite<'a> {
+    pub(crate) facts: &'a Value,
+    pub(crate) expected: &'a Value,
     dir: &'a Path,
-    bucket: BucketServer,
+    pub(crate) bucket: BucketServer,
 }
 
 /// Checks one variant of the archive. The steps that only read come first.
 pub(crate) async fn check(facts: &Value, variant: &str) {
     let unpacked = unpack(facts, &[variant]);
-    let site = TieredSite {
-        facts,
-        expected: &facts["variants"][variant],
-        dir: &unpacked.path().join(variant),
-        bucket: BucketServer::start(port(BUCKET)).unwrap(),
-    };
-    site.bucket.load(site.dir, "bucket").unwrap();
+    let dir = unpacked.path().join(variant);
+    let site = TieredSite::serve(facts, variant, &dir);
     site.check_object_counts();
     site.check_restores().await;
 
@@ -70,7 +65,7 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
 }
 
 /// Compares one of the two clusters, before a mirror runs.
-async fn compare_side(name: &str, node: &NodeClient, expected: &Value) {
+pub(crate) async fn compare_side(name: &str, node: &NodeClient, expected: &Value) {
     node.check_identity(name, expected).await;
     let level = node.client.describe_feature(NodeId(1), LEVEL_FEATURE).await;
     assert_eq!(expected["level"], json!(level.unwrap().unwrap().finalized));
@@ -83,9 +78,26 @@ async fn compare_side(name: &str, node: &NodeClient, expected: &Value) {
     pair::check(name, node, &expected).await;
 }
 
-impl TieredSite<'_> {
+impl<'a> TieredSite<'a> {
+    /// Serves the bucket of a variant that is unpacked in `dir`.
+    pub(crate) fn serve(facts: &'a Value, variant: &str, dir: &'a Path) -> Self {
+        let bucket = BucketServer::start(port(BUCKET)).unwrap();
+        bucket.load(dir, "bucket").unwrap();
+        Self {
+            facts,
+            expected: &facts["variants"][variant],
+            dir,
+            bucket,
+        }
+    }
+
     /// Starts a node on `folder`, with the ports of node `number` and the keys of the bucket.
-    async fn start(&self, folder: &str, number: u16, flags: &str) -> (NodeProcess, NodeClient) {
+    pub(crate) async fn start(
+        &self,
+        folder: &str,
+        number: u16,
+        flags: &str,
+    ) -> (NodeProcess, NodeClient) {
         let peers = format!("127.0.0.1:{}", port(number) + 2);
         let credentials = format!("tier.credentials={}", self.credentials());
         let mut arguments = vec!["--listen-peers", &peers, "-s", &credentials];
@@ -96,6 +108,16 @@ impl TieredSite<'_> {
         let mut process = NodeProcess::start(&data, port(number), &Value::Null, &arguments);
         assert!(process.wait_until_ready(), "{folder} opens");
         (process, NodeClient::connect(port(number)).await)
+    }
+
+    /// Starts `corelog mirror run` from the source, for these comma-separated patterns.
+    pub(crate) fn run_mirror(&self, patterns: &str) -> ChildGuard {
+        let properties = self.dir.join("source.properties");
+        let servers = format!("bootstrap.servers=127.0.0.1:{}\n", port(SOURCE));
+        fs::write(&properties, servers).unwrap();
+
+        let mut run = command_at(DESTINATION, &format!("mirror run --topics {patterns}"));
+        ChildGuard::from(run.arg("--source").arg(&properties).spawn().unwrap())
     }
 
     fn credentials(&self) -> String {
@@ -118,7 +140,7 @@ impl TieredSite<'_> {
     }
 
     /// Restores each tiered topic into a new cluster, from the released objects alone.
-    async fn check_restores(&self) {
+    pub(crate) async fn check_restores(&self) {
         let (process, node) = self.start("restored", RESTORED, "").await;
         let location = &self.expected["tier"]["location"];
         let [url, endpoint, region] =
@@ -144,7 +166,7 @@ impl TieredSite<'_> {
     }
 
     /// Compares the location, and the three offsets of each tiered partition.
-    async fn check_tier_status(&self) {
+    pub(crate) async fn check_tier_status(&self) {
         let status = tier_status().await;
         assert_eq!(status["location"], self.expected["tier"]["location"]);
         let topics = self.expected["tier"]["topics"].as_object().unwrap();
@@ -167,7 +189,7 @@ impl TieredSite<'_> {
     }
 
     /// Checks the offset and the leader epoch that ListOffsets finds for a time.
-    async fn check_searches_by_time(&self, node: &NodeClient) {
+    pub(crate) async fn check_searches_by_time(&self, node: &NodeClient) {
         for search in self.expected["by_time"].as_array().unwrap() {
             let index = i32::try_from(search[1].as_i64().unwrap()).unwrap();
             let partition = TopicPartition::new(search[0].as_str().unwrap(), PartitionIndex(index));
@@ -186,15 +208,9 @@ impl TieredSite<'_> {
     /// Checks that `corelog mirror run` continues into a tiered mirror, and returns the trimmed
     /// records of `way-back` to the source.
     async fn check_mirroring(&self, source: &NodeClient, node: &NodeClient) {
-        let properties = self.dir.join("source.properties");
-        let servers = format!("bootstrap.servers=127.0.0.1:{}\n", port(SOURCE));
-        fs::write(&properties, servers).unwrap();
         let patterns = self.facts["tiered"]["patterns"].as_array().unwrap().iter();
         let patterns: Vec<&str> = patterns.map(|pattern| pattern.as_str().unwrap()).collect();
-        let line = format!("mirror run --topics {}", patterns.join(","));
-        let mut run = command_at(DESTINATION, &line);
-        let run = run.arg("--source").arg(&properties).spawn().unwrap();
-        let _killed_when_dropped = ChildGuard::from(run);
+        let _killed_when_dropped = self.run_mirror(&patterns.join(","));
 
         let written = records::write_value(source, "mirrored", b"goes on").await;
         assert_eq!(written.code, ErrorCode::NONE);
@@ -281,14 +297,14 @@ fn partitions_of(topics: &Value) -> impl Iterator<Item = (TopicPartition, &Value
 }
 
 /// Runs a command, and asserts that its first attempt succeeds.
-fn run_once(command: &mut Command) {
+pub(crate) fn run_once(command: &mut Command) {
     let ended = command.output().unwrap();
     let error = String::from_utf8_lossy(&ended.stderr);
     assert!(ended.status.success(), "{command:?}: {error}");
 }
 
 /// Returns the output of `corelog tier status` at the tiered node.
-async fn tier_status() -> Value {
+pub(crate) async fn tier_status() -> Value {
     let status = until(DESTINATION, "tier status --partitions --format json").await;
     serde_json::from_str(&status).unwrap()
 }
