@@ -191,9 +191,7 @@ impl<'a> Server<'a> {
         // Reject a host that is too small before a cluster is formed with it. The peers' core
         // counts are only a guess so far.
         let guessed_cores = vec![cores; bootstrap::peer_count(settings, &dir_state)];
-        let mut trial = settings.clone();
-        limits.fit_budgets(&mut trial, cores, &guessed_cores)?;
-        limits.connections_max(&trial, cores, &guessed_cores)?;
+        limits.fit(&mut settings.clone(), cores, &guessed_cores)?;
 
         disk_space::wait_for_first_start(rt, self.http_state, settings, cores).await?;
         if let Some(process) = self.process {
@@ -207,12 +205,12 @@ impl<'a> Server<'a> {
         let peer_cores = peer_core_counts(rt, settings, identity, &member, cores).await?;
 
         // Each other node takes memory, so the budgets are final only now.
-        log_lowered_defaults(&limits.fit_budgets(settings, cores, &peer_cores)?);
+        let fitted = limits.fit(settings, cores, &peer_cores)?;
+        log_lowered_defaults(&fitted.lowered);
         apply_budgets(&mut plan, settings)?;
         plan.logins = logins;
         plan.log_options.segment_files_max = resources.segment_files_max;
-        plan.listener_options.connections_max =
-            limits.connections_max(settings, cores, &peer_cores)?;
+        plan.listener_options.connections_max = fitted.connections_max;
 
         Ok(PreparedNode {
             plan,

@@ -2,7 +2,7 @@
 //!
 //! Budgets bound the memory that clients can make the broker hold. If their sum exceeds the limit,
 //! the kernel kills the process under load. So the node lowers the defaults, and refuses to start
-//! if that is not enough.
+//! if that is not enough. With more memory, a node never accepts fewer connections.
 
 use std::fs;
 use std::path::Path;
@@ -41,6 +41,15 @@ pub(crate) struct ProcessLimits {
     pub(crate) descriptors: u64,
 }
 
+/// The outcome of fitting a node's settings to the limits of its process.
+#[derive(Debug)]
+pub(crate) struct FittedLimits {
+    /// The default budgets that were lowered.
+    pub(crate) lowered: Vec<LoweredDefault>,
+    /// The limit on client connections per core.
+    pub(crate) connections_max: u32,
+}
+
 impl ProcessLimits {
     pub(crate) fn from_resources(resources: MachineResources) -> Self {
         Self {
@@ -49,60 +58,69 @@ impl ProcessLimits {
         }
     }
 
-    /// Lowers the default budgets in `settings` if they don't fit into the memory, and returns what
-    /// it has changed. `peer_cores` has the core count of each other node.
-    ///
-    /// Lowered budgets leave a quarter of the memory for partitions, further connections and the
-    /// kernel. Defaults that fit stay as they are, however little they leave.
-    ///
-    /// # Errors
-    /// If even the smallest budgets don't leave that quarter. The message states what is enough.
-    pub(crate) fn fit_budgets(
-        self,
-        settings: &mut NodeSettings,
-        cores: u16,
-        peer_cores: &[u16],
-    ) -> Result<Vec<LoweredDefault>, Error> {
-        let needed = needed_bytes(settings, cores, peer_cores);
-        if needed <= self.memory_bytes {
-            return Ok(Vec::new());
-        }
-
-        let defaults = DefaultBudgets::new(settings);
-        let core_count = u64::from(cores.max(1));
-        let fixed_bytes = needed - core_count * defaults.total_bytes();
-        let needed_min = fixed_bytes + core_count * defaults.total_bytes_min();
-        let usable_bytes = self.memory_bytes / 4 * 3;
-        if usable_bytes < needed_min {
-            let enough = needed.min(needed_min.div_ceil(3) * 4);
-            return Err(self.memory_error(settings, cores, enough));
-        }
-
-        Ok(defaults.shrink_to((usable_bytes - fixed_bytes) / core_count, settings))
-    }
-
-    /// Returns the limit on client connections per core: the configured value, or less if
-    /// descriptors or memory are short. `peer_cores` has the core count of each other node.
+    /// Lowers the default budgets in `settings` if memory is short, and limits the connections to
+    /// what is left. `peer_cores` has the core count of each other node.
     ///
     /// # Errors
     /// If the memory doesn't cover the budgets, or the descriptors don't cover the peer
     /// connections. The message states how much is needed.
-    pub(crate) fn connections_max(
+    pub(crate) fn fit(
         self,
-        settings: &NodeSettings,
+        settings: &mut NodeSettings,
         cores: u16,
         peer_cores: &[u16],
-    ) -> Result<u32, Error> {
+    ) -> Result<FittedLimits, Error> {
+        let (lowered, spare_bytes) = self.fit_budgets(settings, cores, peer_cores)?;
+        let spare_core_bytes = spare_bytes / u64::from(cores.max(1));
+        let by_memory = CONNECTIONS_PER_CORE_MIN + spare_core_bytes / connection_bytes(settings);
+        let by_descriptors = self.client_descriptors_per_core(cores, peer_cores)?;
+
+        let affordable = by_memory.min(by_descriptors).max(1);
+        let affordable = u32::try_from(affordable).unwrap_or(u32::MAX);
+        Ok(FittedLimits {
+            lowered,
+            connections_max: settings.connections_max.min(affordable),
+        })
+    }
+
+    /// Lowers the default budgets until a reserve is left for partitions, further connections and
+    /// the kernel. Returns what it has changed, and the bytes that are left.
+    ///
+    /// The reserve is a quarter of the memory, up to a quarter of what the full budgets need. So
+    /// further memory first restores the budgets, and what is left never shrinks.
+    fn fit_budgets(
+        self,
+        settings: &mut NodeSettings,
+        cores: u16,
+        peer_cores: &[u16],
+    ) -> Result<(Vec<LoweredDefault>, u64), Error> {
         let needed = needed_bytes(settings, cores, peer_cores);
-        if self.memory_bytes < needed {
-            return Err(self.memory_error(settings, cores, needed));
+        let defaults = DefaultBudgets::new(settings);
+        let core_count = u64::from(cores.max(1));
+        let fixed_bytes = needed - core_count * defaults.total_bytes();
+        let needed_min = fixed_bytes + core_count * defaults.total_bytes_min();
+
+        // If the operator has set most of the sum, the rest can't make room for a reserve. Such a
+        // node keeps its defaults, and starts as soon as they fit.
+        let enough = needed.min(needed_min.div_ceil(3) * 4);
+        if self.memory_bytes < enough {
+            return Err(self.memory_error(settings, cores, enough));
+        }
+        let reserve_bytes = self.memory_bytes.min(needed) / 4;
+        if enough == needed || self.memory_bytes - reserve_bytes >= needed {
+            return Ok((Vec::new(), self.memory_bytes - needed));
         }
 
+        // Budgets shrink in steps, and may leave a little more than the reserve. That rest is not
+        // counted, because the next step takes it back.
+        let budget_bytes = (self.memory_bytes - reserve_bytes - fixed_bytes) / core_count;
+        Ok((defaults.shrink_to(budget_bytes, settings), reserve_bytes))
+    }
+
+    /// Returns the file descriptors that the peer connections leave for each core's clients.
+    fn client_descriptors_per_core(self, cores: u16, peer_cores: &[u16]) -> Result<u64, Error> {
         let peer_sockets = peer_socket_count(cores, peer_cores);
         let cores = u64::from(cores.max(1));
-        let spare_bytes = (self.memory_bytes - needed) / cores;
-        let by_memory = CONNECTIONS_PER_CORE_MIN + spare_bytes / connection_bytes(settings);
-
         let for_sockets = self.descriptors / 8 * SOCKET_DESCRIPTOR_EIGHTHS;
         let needed = peer_sockets + cores * CLIENT_DESCRIPTORS_PER_CORE_MIN;
         if peer_sockets > 0 && for_sockets < needed {
@@ -115,10 +133,7 @@ impl ProcessLimits {
                 peer_cores.len(),
             )));
         }
-        let by_descriptors = (for_sockets - peer_sockets) / cores;
-        let affordable = by_memory.min(by_descriptors).max(1);
-        let affordable = u32::try_from(affordable).unwrap_or(u32::MAX);
-        Ok(settings.connections_max.min(affordable))
+        Ok((for_sockets - peer_sockets) / cores)
     }
 
     /// Returns the refusal of a start that needs `needed_bytes` of memory.
@@ -234,6 +249,16 @@ fn parse_mem_total(meminfo: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
+    /// Each budget's setting, with the value of its default.
+    const DEFAULT_BUDGETS: [(&str, &str); 6] = [
+        ("kafka.memory_bytes", "256MiB"),
+        ("log.unsettled_bytes", "192MiB"),
+        ("log.tail_cache_bytes", "64MiB"),
+        ("log.block_cache_bytes", "64MiB"),
+        ("log.compaction_bytes", "32MiB"),
+        ("tier.memory_bytes", "256MiB"),
+    ];
+
     fn check(files: &[(&str, &str)], expected: u64) {
         let root = std::env::temp_dir().join(format!("corelog-memory-{}", std::process::id()));
         let _ = fs::remove_dir_all(&root);
@@ -270,9 +295,30 @@ mod tests {
         check(&[], u64::MAX);
     }
 
+    /// Returns the default settings, as if the operator had set each budget.
+    fn fixed_budgets() -> NodeSettings {
+        let mut settings = NodeSettings::default();
+        for (key, value) in &DEFAULT_BUDGETS[..5] {
+            settings.set(key, value).unwrap();
+        }
+        settings
+    }
+
+    impl ProcessLimits {
+        fn connections_max(
+            self,
+            settings: &NodeSettings,
+            cores: u16,
+            peer_cores: &[u16],
+        ) -> Result<u32, Error> {
+            let fitted = self.fit(&mut settings.clone(), cores, peer_cores)?;
+            Ok(fitted.connections_max)
+        }
+    }
+
     #[test]
     fn budgets_that_do_not_fit_are_refused_and_connections_give_way() {
-        let settings = NodeSettings::default();
+        let settings = fixed_budgets();
         let limits_of = |memory_bytes, descriptors| ProcessLimits {
             memory_bytes,
             descriptors,
@@ -323,15 +369,14 @@ mod tests {
         for (key, value) in given {
             settings.set(key, value).unwrap();
         }
-        let fits_unchanged = limits.connections_max(&settings, cores, &peers).is_ok();
+        let needed = needed_bytes(&settings, cores, &peers);
 
-        let lowered = limits.fit_budgets(&mut settings, cores, &peers);
-        let lowered = lowered.map_err(|error| error.to_string())?;
+        let fitted = limits.fit(&mut settings, cores, &peers);
+        let fitted = fitted.map_err(|error| error.to_string())?;
 
-        assert_eq!(lowered.is_empty(), fits_unchanged);
         let left_bytes = limits.memory_bytes - needed_bytes(&settings, cores, &peers);
-        assert!(fits_unchanged || left_bytes >= limits.memory_bytes / 4);
-        assert!(limits.connections_max(&settings, cores, &peers).unwrap() >= 64);
+        assert!(fitted.lowered.is_empty() || left_bytes >= limits.memory_bytes.min(needed) / 4);
+        assert!(fitted.connections_max >= 64);
         assert!(settings.request_memory() + 4 >= settings.request_memory_needed());
         assert_eq!(settings.tier.check(), Ok(()));
 
@@ -348,14 +393,82 @@ mod tests {
     }
 
     #[test]
-    fn defaults_shrink_only_if_they_do_not_fit() {
+    fn defaults_shrink_only_if_they_leave_no_reserve() {
         let defaults = [256, 192, 64, 64, 32, 256, 100];
-        let needed_mib = 128 + 128 * (608 + 16);
+        let needed_mib = (128 + 128 * (608 + 16)) / 4 * 5;
         assert_eq!(fit(needed_mib, 128, 0, &[]), Ok(defaults));
         assert!(fit(needed_mib - 1, 128, 0, &[]).unwrap() < defaults);
 
         let large_server = [155, 116, 38, 38, 19, 256, 100];
         assert_eq!(fit(64 << 10, 128, 0, &[]), Ok(large_server));
+    }
+
+    /// Fits these settings to ever more memory, in small steps near each size at which the rule
+    /// changes.
+    fn check_growing_memory(settings: &NodeSettings, cores: u16, peer_cores: &[u16]) {
+        let needed = needed_bytes(settings, cores, peer_cores);
+        let defaults = DefaultBudgets::new(settings);
+        let savings = defaults.total_bytes() - defaults.total_bytes_min();
+        let needed_min = needed - u64::from(cores) * savings;
+
+        let edges = [needed_min / 3 * 4, needed, needed + needed / 4];
+        let mut sizes = Vec::from_iter((1..=60).map(|step| needed / 41 * step));
+        sizes.extend(edges.into_iter().flat_map(|edge| edge - 4..edge + 9));
+        sizes.sort_unstable();
+
+        let mut connections_before = 0;
+        for memory_bytes in sizes {
+            let case = format!("{memory_bytes} bytes, {cores} cores, peers {peer_cores:?}");
+            let limits = ProcessLimits {
+                memory_bytes,
+                descriptors: 1 << 24,
+            };
+            let mut settings = settings.clone();
+            let fitted = limits.fit(&mut settings, cores, peer_cores);
+
+            let must_start = memory_bytes >= needed || memory_bytes / 4 * 3 >= needed_min;
+            assert_eq!(fitted.is_ok(), must_start, "{case}");
+            let Ok(FittedLimits {
+                connections_max, ..
+            }) = fitted
+            else {
+                continue;
+            };
+            assert!(connections_max >= connections_before, "{case}");
+            connections_before = connections_max;
+
+            let further_connections = u64::from(connections_max) - CONNECTIONS_PER_CORE_MIN;
+            let used_bytes = needed_bytes(&settings, cores, peer_cores)
+                + u64::from(cores) * further_connections * connection_bytes(&settings);
+            assert!(used_bytes <= memory_bytes, "{case}");
+        }
+    }
+
+    #[test]
+    fn more_memory_never_serves_fewer_clients() {
+        let configurations: [&[(&str, &str)]; 7] = [
+            &[],
+            &[
+                ("security.dir", "keys"),
+                ("tier.credentials", "environment"),
+            ],
+            &[("broker.message.max.bytes", "50000000")],
+            &[("kafka.memory_bytes", "512MiB")],
+            &[("log.tail_cache_bytes", "4GiB")],
+            &DEFAULT_BUDGETS[1..],
+            &DEFAULT_BUDGETS,
+        ];
+        for given in configurations {
+            let mut settings = NodeSettings::default();
+            for (key, value) in given {
+                settings.set(key, value).unwrap();
+            }
+
+            for cores in [1, 2, 3, 7, 16, 128] {
+                check_growing_memory(&settings, cores, &[]);
+                check_growing_memory(&settings, cores, &[cores, 4]);
+            }
+        }
     }
 
     #[test]
@@ -386,15 +499,7 @@ mod tests {
 
     #[test]
     fn a_budget_that_is_set_never_changes() {
-        // Each value equals its default.
-        let given = [
-            ("kafka.memory_bytes", "256MiB"),
-            ("log.unsettled_bytes", "192MiB"),
-            ("log.tail_cache_bytes", "64MiB"),
-            ("log.block_cache_bytes", "64MiB"),
-            ("log.compaction_bytes", "32MiB"),
-            ("tier.memory_bytes", "256MiB"),
-        ];
+        let given = DEFAULT_BUDGETS;
         let defaults = [256, 192, 64, 64, 32, 256];
         let with_tier = ("tier.credentials", "environment");
         for (index, setting) in given.into_iter().enumerate() {
@@ -447,7 +552,7 @@ mod tests {
             memory_bytes: 1536 << 20,
             descriptors: 1 << 20,
         };
-        let mut settings = NodeSettings::default();
+        let mut settings = fixed_budgets();
         assert!(limits.connections_max(&settings, 2, &[]).is_ok());
 
         settings.set("tier.credentials", "environment").unwrap();
