@@ -144,11 +144,12 @@ async fn check_settings(
     sources: SettingsLoader,
     explain_command: &str,
 ) -> Result<Vec<String>, CommandError> {
-    let (settings, lines) = sources
+    let (settings, mut lines) = sources
         .finish(explain_command)
         .map_err(|errors| invalid_settings(&errors))?;
-    check_start(&settings)
+    let host_lines = check_start(&settings)
         .await
         .map_err(|errors| invalid_settings(&errors))?;
+    lines.extend(host_lines);
     Ok(lines)
 }

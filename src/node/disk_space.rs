@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use corelog_admin::http::HttpState;
@@ -65,24 +66,40 @@ pub(crate) async fn wait_for_first_start(
     cores: u16,
 ) -> Result<(), Error> {
     while !has_placement_file(rt, &settings.data_dir).await {
-        let space = rt.space(&settings.data_dir).await;
-        let space = space.context("query the free disk space")?;
-        let Err(error) = check_space(settings, cores, space.free_bytes) else {
+        let Some(error) = find_lack_of_space(rt, settings, &settings.data_dir, cores).await? else {
             break;
         };
-        // Waiting is useless if even the empty file system would be too small.
-        if check_space(settings, cores, space.total_bytes).is_err() {
-            return Err(error.hint(format!(
-                ": this file system has only {} MiB in all",
-                space.total_bytes >> 20
-            )));
-        }
-
         http_state.set_unready_reason(Some(log_waiting(&error)));
         rt.sleep(WRITE_RETRY_DELAY).await;
     }
 
     Ok(())
+}
+
+/// Returns the reason why a first start must wait for space, if any. `dir` is an existing directory
+/// on the data directory's file system.
+///
+/// # Errors
+/// If the whole file system is too small.
+pub(crate) async fn find_lack_of_space(
+    rt: &Runtime,
+    settings: &NodeSettings,
+    dir: &Path,
+    cores: u16,
+) -> Result<Option<Error>, Error> {
+    let space = rt.space(dir).await.context("query the free disk space")?;
+    let Err(error) = check_space(settings, cores, space.free_bytes) else {
+        return Ok(None);
+    };
+
+    // Waiting is useless if even the empty file system would be too small.
+    if check_space(settings, cores, space.total_bytes).is_err() {
+        return Err(error.hint(format!(
+            ": this file system has only {} MiB in all",
+            space.total_bytes >> 20
+        )));
+    }
+    Ok(Some(error))
 }
 
 /// Logs that startup waits for disk space, and returns that message.

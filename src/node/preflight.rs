@@ -1,6 +1,8 @@
-//! `corelog config check`: finds the startup errors that can be predicted on this machine.
+//! `corelog config check`: finds the errors and warnings of a start that can be predicted on this
+//! machine, with the functions that the start uses.
 //!
-//! It writes nothing, binds no port and contacts no other node, so it can run beside a broker.
+//! It writes nothing, binds no port and contacts no other node, so it can run beside a broker. It
+//! sees the limits of its own process, which may differ from those of a service.
 
 use std::path::Path;
 
@@ -9,60 +11,151 @@ use tokio::task::LocalSet;
 
 use crate::certificates::CertificateWatcher;
 use crate::config::NodeSettings;
-use crate::data_dir::identity::{check_node_id, load_error};
+use crate::data_dir::identity::{StoredState, has_placement_file, read_stored_state};
 use crate::data_dir::kafka_dir::check_not_kafka_dir;
-use crate::data_dir::member::{self, LocalMember};
+use crate::data_dir::member::LocalMember;
+use crate::data_dir::permissions::permissions_warning;
+use crate::data_dir::removal;
+use crate::disk_space::find_lack_of_space;
 use crate::error::Error;
-use crate::host::checks::{assign_cpus, check_ports};
+use crate::host::checks::{
+    assign_cpus, check_ports, descriptors_warning, disk_warnings, raise_descriptors,
+};
+use crate::host::default_budgets::{describe_lowered_defaults, limits_requests};
+use crate::host::latency::CpuLatencyGuard;
+use crate::host::memory::{ProcessLimits, memory_limit_bytes};
 use crate::host::peer_address::{JoinListMatch, find_in_join_list};
+use crate::host::runtime::select_runtime;
 use crate::logins::LoginConfig;
+use crate::membership::bootstrap::peer_count;
 use crate::security::start::find_authority_source;
 
-/// Checks whether `serve` would pass its startup checks with these settings.
+/// Checks whether `serve` would pass its startup checks with these settings. Returns the lines that
+/// it would log about this machine. A warning begins with `warning:`.
 ///
 /// # Errors
 /// One message per failed check.
-pub async fn check_start(settings: &NodeSettings) -> Result<(), Vec<String>> {
+pub async fn check_start(settings: &NodeSettings) -> Result<Vec<String>, Vec<String>> {
+    let mut report = StartReport::default();
     LocalSet::new()
-        .run_until(check_all(&Runtime::housekeeping(), settings))
-        .await
+        .run_until(async { report.check_all(&Runtime::housekeeping(), settings).await })
+        .await;
+
+    if report.errors.is_empty() {
+        Ok(report.notices)
+    } else {
+        Err(report.errors)
+    }
 }
 
-/// Checks the data directory, logins, certificates, cores and ports, and collects all errors.
-async fn check_all(rt: &Runtime, settings: &NodeSettings) -> Result<(), Vec<String>> {
-    let data = &settings.data_dir;
-    let mut results = vec![
-        check_data_path(data),
-        check_not_kafka_dir(data),
-        LoginConfig::check(settings).await,
-        check_node_id(rt, data, settings.node_id).await,
-        CertificateWatcher::load(&mut settings.clone()).map(drop),
-    ];
-    let security_dir = settings.security_dir();
-    results.extend(security_dir.map(|dir| find_authority_source(settings, &dir).map(drop)));
+/// The results of the checks so far.
+#[derive(Default)]
+struct StartReport {
+    errors: Vec<String>,
+    /// The warnings and notes, as they are printed.
+    notices: Vec<String>,
+}
 
-    let allowed = corelog_rt::allowed_cpus();
-    let cpus = assign_cpus(&settings.cores, &allowed, corelog_rt::effective_cpu_count());
-    let cores = cpus.as_ref().map_or(1, Vec::len);
-    results.push(cpus.map(drop));
-    results.push(
-        check_addresses(
-            rt,
-            settings.clone(),
-            u16::try_from(cores).unwrap_or(u16::MAX),
-        )
-        .await,
-    );
+impl StartReport {
+    /// Runs every check, even after one has failed.
+    async fn check_all(&mut self, rt: &Runtime, settings: &NodeSettings) {
+        let member = self.check_data_dir(rt, settings).await;
 
-    let errors: Vec<String> = results
-        .into_iter()
-        .filter_map(Result::err)
-        .map(|error| error.to_string())
-        .collect();
-    if errors.is_empty() {
-        Ok(())
-    } else {
-        Err(errors)
+        self.record(LoginConfig::check(settings).await);
+        if let Some(certificates) = self.record(CertificateWatcher::load(&mut settings.clone())) {
+            self.warn(certificates.configuration_warnings(settings));
+        }
+        if let Some(dir) = settings.security_dir() {
+            self.record(find_authority_source(settings, &dir));
+        }
+
+        let allowed = corelog_rt::allowed_cpus();
+        let cpus = assign_cpus(&settings.cores, &allowed, corelog_rt::effective_cpu_count());
+        let cores = self.record(cpus).map_or(1, |cpus| cpus.len());
+        let cores = u16::try_from(cores).unwrap_or(u16::MAX);
+        self.record(check_addresses(rt, settings.clone(), member.as_ref(), cores).await);
+
+        if let Some((_, warning)) = self.record(select_runtime(settings)) {
+            self.warn(warning);
+        }
+        self.record(CpuLatencyGuard::check(settings.latency));
+        self.check_limits(settings, cores, peer_count(settings, member.as_ref()));
+        self.check_disk(rt, settings, cores).await;
+    }
+
+    /// Checks that a node may start from the data directory. Returns the membership that it stores.
+    async fn check_data_dir(
+        &mut self,
+        rt: &Runtime,
+        settings: &NodeSettings,
+    ) -> Option<LocalMember> {
+        let data = &settings.data_dir;
+        self.record(check_data_path(data))?;
+        self.record(check_not_kafka_dir(data));
+
+        let StoredState { identity, member } =
+            self.record(read_stored_state(rt, data, settings.node_id).await)?;
+        if let Some((_, identity)) = identity {
+            // A start makes a new directory private itself.
+            self.warn(permissions_warning(data));
+            if removal::has_marker(rt, data, identity).await {
+                self.errors.push(removal::exit_message(identity));
+            }
+        }
+        member
+    }
+
+    /// Checks the limits on file descriptors and memory. Like a start, it assumes that each other
+    /// node has as many cores as this one.
+    fn check_limits(&mut self, settings: &NodeSettings, cores: u16, peer_count: usize) {
+        // A limit that is refused here must not be reported again below.
+        let descriptors = self.record(raise_descriptors()).unwrap_or(u64::MAX);
+        self.warn(descriptors_warning(descriptors, cores));
+
+        let limits = ProcessLimits {
+            memory_bytes: memory_limit_bytes(Path::new("/")),
+            descriptors,
+        };
+        let fitted = limits.fit(&mut settings.clone(), cores, &vec![cores; peer_count]);
+        let lowered = self
+            .record(fitted)
+            .map_or(Vec::new(), |fitted| fitted.lowered);
+        let message = describe_lowered_defaults(&lowered);
+        if limits_requests(&lowered) {
+            self.warn(message);
+        } else {
+            self.notices.extend(message);
+        }
+    }
+
+    /// Checks the disk that has the data directory, or would get it.
+    async fn check_disk(&mut self, rt: &Runtime, settings: &NodeSettings, cores: u16) {
+        let mut ancestors = settings.data_dir.ancestors();
+        // The last ancestor of a relative path is empty, and stands for the working directory.
+        let dir = ancestors
+            .find(|path| path.is_dir())
+            .unwrap_or(Path::new("."));
+        self.warn(disk_warnings(dir));
+
+        if !has_placement_file(rt, &settings.data_dir).await {
+            let lack = self.record(find_lack_of_space(rt, settings, dir, cores).await);
+            self.warn(
+                lack.flatten()
+                    .map(|lack| format!("the start waits for space: {lack}")),
+            );
+        }
+    }
+
+    /// Returns the value of a check that has passed, and keeps the error of one that has failed.
+    fn record<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+        result
+            .map_err(|error| self.errors.push(error.to_string()))
+            .ok()
+    }
+
+    fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        let lines = warnings.into_iter().map(|text| format!("warning: {text}"));
+        self.notices.extend(lines);
     }
 }
 
@@ -83,12 +176,9 @@ fn check_data_path(data: &Path) -> Result<(), Error> {
 async fn check_addresses(
     rt: &Runtime,
     mut settings: NodeSettings,
+    member: Option<&LocalMember>,
     cores: u16,
 ) -> Result<(), Error> {
-    let path = settings.data_dir.join(member::FILE_NAME);
-    let member = LocalMember::load_blocking(&settings.data_dir)
-        .map_err(|error| load_error(path.display(), error))?;
-
     let join = settings.join.clone();
     let mut peers_listen = settings.peers_listen;
     // A member has stored its own name, and doesn't search for it in `join`.

@@ -190,7 +190,8 @@ impl<'a> Server<'a> {
 
         // Reject a host that is too small before a cluster is formed with it. The peers' core
         // counts are only a guess so far.
-        let guessed_cores = vec![cores; bootstrap::peer_count(settings, &dir_state)];
+        let (DataDirState::Blank(stored) | DataDirState::Member(_, stored)) = &dir_state;
+        let guessed_cores = vec![cores; bootstrap::peer_count(settings, Some(stored))];
         limits.fit(&mut settings.clone(), cores, &guessed_cores)?;
 
         disk_space::wait_for_first_start(rt, self.http_state, settings, cores).await?;

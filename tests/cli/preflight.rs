@@ -17,7 +17,7 @@ fn check_refuses_what_serve_refuses() {
     fs::write(&file, "version=1\n").unwrap();
 
     let join = "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
-    let cases: [(&[&str], &str); 6] = [
+    let cases: [(&[&str], &str); 8] = [
         (
             &["--listen-kafka", &same, "--listen-http", &same],
             "both need port",
@@ -30,11 +30,60 @@ fn check_refuses_what_serve_refuses() {
         (&["--data", &file], "is not a directory"),
         (&["--data", &kafkas], "Apache Kafka's own data"),
         (&["--join", join], "--listen-peers"),
+        (&["-s", "kafka.memory_bytes=900TiB"], "MiB of memory"),
+        (&["-s", "log.disk_reserve_bytes=900TiB"], "MiB in all"),
     ];
 
     for (flags, says) in cases {
         let (code, _, error) = run("", &[&["config", "check"], flags].concat(), "");
         assert!(code == 2 && error.contains(says), "{flags:?}: {error}");
+    }
+}
+
+#[test]
+fn check_sees_the_limit_on_open_files() {
+    let check = |limit: &str, cores: &str| {
+        let mut command = Command::new("prlimit");
+        command.args([limit, BINARY, "config", "check", "--cores", cores]);
+        // Without the native listener, the cores need no range of ports.
+        command.args(["--listen-native", "off"]);
+        let ended = command.current_dir(WORKING_DIR).output().unwrap();
+        let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
+        (ended.status.code(), text)
+    };
+
+    let (code, text) = check("--nofile=512", "1");
+    assert!(code == Some(2) && text.contains("and needs 1024"), "{text}");
+
+    let (code, text) = check("--nofile=1024", "11");
+    let warning = "warning: this process may open 1024 files";
+    assert!(code == Some(0) && text.contains(warning), "{text}");
+}
+
+#[test]
+fn check_judges_the_data_directory_of_a_node() {
+    let mut broker = Broker::start();
+    assert!(broker.stop());
+    let data = broker.dir.path();
+    let check = || {
+        run(
+            "",
+            &["config", "check", "--data", data.to_str().unwrap()],
+            "",
+        )
+    };
+
+    fs::set_permissions(data, fs::Permissions::from_mode(0o755)).unwrap();
+    let (code, out, _) = check();
+    assert!(code == 0 && out.contains("warning: other users"), "{out}");
+
+    for name in ["member.json", "node.json"] {
+        fs::remove_file(data.join(name)).unwrap();
+        let (code, _, error) = check();
+        assert!(
+            code == 2 && error.contains(&format!("{name} is gone")),
+            "{error}"
+        );
     }
 }
 

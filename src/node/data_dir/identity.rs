@@ -98,6 +98,51 @@ pub(crate) async fn load_data_dir_state(
     dir: &Path,
     configured_id: Option<NodeId>,
 ) -> Result<DataDirState, Error> {
+    let StoredState { identity, member } = read_stored_state(rt, dir, configured_id).await?;
+    let Some((version, identity)) = identity else {
+        let member = match member {
+            Some(member) => member.without_unfinished_join(),
+            None => {
+                let blank = LocalMember::blank(rt.random());
+                blank.save(rt, dir).await?;
+                blank
+            }
+        };
+        return Ok(DataDirState::Blank(member));
+    };
+
+    let member = match member {
+        Some(member) if version == FORMAT_VERSION => member,
+        // Only the first release has used this directory: upgrade its files.
+        existing => {
+            let member = existing
+                .unwrap_or_else(|| LocalMember::blank(rt.random()))
+                .with_sole_voter(identity.node);
+            save_membership(rt, dir, identity, &member).await?;
+            member
+        }
+    };
+
+    Ok(DataDirState::Member(identity, member))
+}
+
+/// The contents of `node.json` and `member.json`. Each is `None` if its file is missing.
+#[derive(Default)]
+pub(crate) struct StoredState {
+    /// The file's format version, and the node's identity.
+    pub(crate) identity: Option<(u32, NodeIdentity)>,
+    pub(crate) member: Option<LocalMember>,
+}
+
+/// Reads `node.json` and `member.json`, and checks that a node can start from them. Writes nothing.
+///
+/// # Errors
+/// As for [`load_data_dir_state`].
+pub(crate) async fn read_stored_state(
+    rt: &Runtime,
+    dir: &Path,
+    configured_id: Option<NodeId>,
+) -> Result<StoredState, Error> {
     let identity_path = dir.join(FILE_NAME);
     let identity_path = identity_path.display();
     let member_path = dir.join(member::FILE_NAME);
@@ -113,69 +158,25 @@ pub(crate) async fn load_data_dir_state(
         return Err(Error::in_file(member_path, RECOVERY_INTERRUPTED));
     }
 
-    let (version, identity) = match load_identity(rt, dir)
+    let identity = load_identity(rt, dir)
         .await
-        .map_err(|error| load_error(&identity_path, error))?
-    {
-        Some(stored) => stored,
-        None if has_placement_file(rt, dir).await => {
-            return Err(advise_restore(Error::in_file(
-                identity_path,
-                "is gone, and the directory is not empty",
-            )));
-        }
-        None => {
-            let member = match member {
-                Some(member) => member.without_unfinished_join(),
-                None => {
-                    let blank = LocalMember::blank(rt.random());
-                    blank.save(rt, dir).await?;
-                    blank
-                }
-            };
-            return Ok(DataDirState::Blank(member));
-        }
-    };
-    check_node_id(rt, dir, configured_id).await?;
-
-    let member = match member {
-        Some(member) if version == FORMAT_VERSION => member,
-        None if version == FORMAT_VERSION => {
-            return Err(advise_restore(Error::in_file(member_path, "is gone")));
-        }
-        // Only the first release has used this directory: upgrade its files.
-        existing => {
-            let member = existing
-                .unwrap_or_else(|| LocalMember::blank(rt.random()))
-                .with_sole_voter(identity.node);
-            save_membership(rt, dir, identity, &member).await?;
-            member
-        }
-    };
-
-    Ok(DataDirState::Member(identity, member))
-}
-
-/// Checks the configured node id against `node.json`, if that file can be read. Writes nothing.
-///
-/// # Errors
-/// If the directory belongs to a node with another id, or `node.json` can't be loaded.
-pub(crate) async fn check_node_id(
-    rt: &Runtime,
-    dir: &Path,
-    configured_id: Option<NodeId>,
-) -> Result<(), Error> {
-    match (load_identity(rt, dir).await, configured_id) {
-        (Ok(Some((_, identity))), Some(configured_id)) if configured_id != identity.node => {
+        .map_err(|error| load_error(&identity_path, error))?;
+    match (identity, configured_id) {
+        (None, _) if has_placement_file(rt, dir).await => Err(advise_restore(Error::in_file(
+            identity_path,
+            "is gone, and the directory is not empty",
+        ))),
+        (Some((_, identity)), Some(configured_id)) if configured_id != identity.node => {
             Err(Error::new(format!(
-                "{} belongs to node {}, not {configured_id}: a node keeps its id; start a new node \
-                 in a new --data DIR",
-                dir.join(FILE_NAME).display(),
+                "{identity_path} belongs to node {}, not {configured_id}: a node keeps its id; start a \
+                 new node in a new --data DIR",
                 identity.node
             )))
         }
-        (Err(error), _) => Err(load_error(dir.join(FILE_NAME).display(), error)),
-        _ => Ok(()),
+        (Some((FORMAT_VERSION, _)), _) if member.is_none() => {
+            Err(advise_restore(Error::in_file(member_path, "is gone")))
+        }
+        _ => Ok(StoredState { identity, member }),
     }
 }
 

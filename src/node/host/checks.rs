@@ -38,6 +38,27 @@ const PORT_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// # Errors
 /// The first requirement that the host doesn't meet, and how to fix it.
 pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
+    let descriptors = raise_descriptors()?;
+
+    let dir = &settings.data_dir;
+    create_private_dir(dir).with_context(|| format!("create the directory {}", dir.display()))?;
+    if let Some(warning) = permissions_warning(dir) {
+        tracing::warn!("{warning}");
+    }
+
+    probe_direct_io(dir).map_err(Error::new)?;
+    for warning in disk_warnings(dir) {
+        tracing::warn!("{warning}");
+    }
+
+    Ok(descriptors)
+}
+
+/// Raises this process's file descriptor limit, and returns the new one.
+///
+/// # Errors
+/// If the host grants too few for a small broker.
+pub(crate) fn raise_descriptors() -> Result<u64, Error> {
     let descriptors = raise_descriptor_limit(DESCRIPTORS_WANTED);
     let descriptors = descriptors.context("raise the descriptor limit")?;
     if descriptors < DESCRIPTORS_MIN {
@@ -47,31 +68,27 @@ pub(crate) fn check_host(settings: &NodeSettings) -> Result<u64, Error> {
              host's other limits too"
         )));
     }
+    Ok(descriptors)
+}
 
-    let dir = &settings.data_dir;
-    create_private_dir(dir).with_context(|| format!("create the directory {}", dir.display()))?;
-    if let Some(warning) = permissions_warning(dir) {
-        tracing::warn!("{warning}");
-    }
-
-    probe_direct_io(dir).map_err(Error::new)?;
+/// Returns a warning for each way in which the disk of the existing directory `dir` may lose
+/// flushed records.
+pub(crate) fn disk_warnings(dir: &Path) -> Vec<String> {
+    let mut warnings = Vec::new();
     if let Some(bytes) = corelog_rt::oversized_physical_block(dir) {
-        tracing::warn!(
+        warnings.push(format!(
             "{}: the disk has physical blocks of {} KiB, and corelog writes smaller ones. If the disk can tear a \
              block when power fails, acknowledged records are lost with it: use a disk with power-loss protection, \
              or a replication factor of 3",
             dir.display(),
             bytes >> 10
-        );
+        ));
     }
 
     if let (Ok(host), Ok(dir)) = (Host::open(Path::new("/")), std::path::absolute(dir)) {
-        for warning in dropped_flush_warnings(&host, &dir) {
-            tracing::warn!("{warning}");
-        }
+        warnings.extend(dropped_flush_warnings(&host, &dir));
     }
-
-    Ok(descriptors)
+    warnings
 }
 
 /// Returns a warning if this many cores may run out of file descriptors. It is no error, because a

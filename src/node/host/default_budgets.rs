@@ -179,23 +179,35 @@ impl DefaultBudgets {
 
 /// Logs the lowered defaults, if there are any. A limit that clients can notice makes it a warning.
 pub(crate) fn log_lowered_defaults(lowered: &[LoweredDefault]) {
+    match describe_lowered_defaults(lowered) {
+        Some(message) if limits_requests(lowered) => tracing::warn!("{message}"),
+        Some(message) => tracing::info!("{message}"),
+        None => {}
+    }
+}
+
+/// Returns a message with the lowered defaults, if there are any.
+pub(crate) fn describe_lowered_defaults(lowered: &[LoweredDefault]) -> Option<String> {
     if lowered.is_empty() {
-        return;
+        return None;
     }
 
     let values = lowered
         .iter()
         .map(|LoweredDefault { key, bytes }| format!("{key}={}MiB", bytes / MIB));
-    let message = format!(
+    let mut message = format!(
         "the memory is too small for the default budgets of all cores, so this node uses {}",
         values.collect::<Vec<_>>().join(", ")
     );
-    if lowered
+    if limits_requests(lowered) {
+        message += ". To accept larger requests, add memory or take fewer --cores";
+    }
+    Some(message)
+}
+
+/// Returns whether the size of the largest request was lowered, which clients can notice.
+pub(crate) fn limits_requests(lowered: &[LoweredDefault]) -> bool {
+    lowered
         .iter()
         .any(|setting| setting.key == REQUEST_SIZE_KEY)
-    {
-        tracing::warn!("{message}. To accept larger requests, add memory or take fewer --cores");
-    } else {
-        tracing::info!("{message}");
-    }
 }

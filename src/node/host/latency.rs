@@ -38,6 +38,22 @@ impl CpuLatencyGuard {
         }
     }
 
+    /// Checks that [`CpuLatencyGuard::acquire`] could open its device. It requests no latency.
+    ///
+    /// # Errors
+    /// As for that function.
+    pub(crate) fn check(choice: LatencyChoice) -> Result<(), Error> {
+        if choice == LatencyChoice::Normal {
+            return Ok(());
+        }
+
+        let device = Path::new(LATENCY_DEVICE);
+        match OpenOptions::new().write(true).open(device) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(describe_device_error(device, &error, LaunchMode::detect()).into()),
+        }
+    }
+
     /// Requests a low wake-up latency through `device`.
     fn acquire_from(device: &Path) -> Result<Self, Error> {
         let file = write_latency_request(device)

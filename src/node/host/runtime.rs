@@ -11,6 +11,24 @@ use crate::error::{Context, Error};
 /// # Errors
 /// If the host doesn't support the configured runtime. The message explains how to enable it.
 pub(crate) fn with_selected_runtime(settings: &NodeSettings) -> Result<NodeSettings, Error> {
+    let (runtime, warning) = select_runtime(settings)?;
+    if let Some(warning) = warning {
+        tracing::warn!("{warning}");
+    }
+
+    Ok(NodeSettings {
+        runtime: Some(runtime),
+        ..settings.clone()
+    })
+}
+
+/// Returns the runtime that the cores would use, with a warning if it is the fallback.
+///
+/// # Errors
+/// As for [`with_selected_runtime`].
+pub(crate) fn select_runtime(
+    settings: &NodeSettings,
+) -> Result<(RuntimeKind, Option<String>), Error> {
     let choice = choose_runtime(settings.runtime).map_err(|missing| {
         if missing.concerns_io_uring() {
             Error::new(missing).hint(". `--runtime epoll` runs without io_uring")
@@ -19,16 +37,13 @@ pub(crate) fn with_selected_runtime(settings: &NodeSettings) -> Result<NodeSetti
         }
     })?;
 
-    if let RuntimeChoice::Fallback(reason) = &choice {
-        tracing::warn!(
+    let warning = match &choice {
+        RuntimeChoice::Preferred(_) => None,
+        RuntimeChoice::Fallback(reason) => Some(format!(
             "using the epoll runtime, which is as durable and takes more CPU per request, because {reason}"
-        );
-    }
-
-    Ok(NodeSettings {
-        runtime: Some(choice.kind()),
-        ..settings.clone()
-    })
+        )),
+    };
+    Ok((choice.kind(), warning))
 }
 
 /// Returns the commit mode that is faster on this disk: a write with a linked flush, or a DSYNC

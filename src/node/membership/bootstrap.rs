@@ -61,9 +61,8 @@ pub(crate) fn candidate_names(
 }
 
 /// Returns the number of other nodes that are in the cluster or form it with this one.
-pub(crate) fn peer_count(settings: &NodeSettings, dir_state: &DataDirState) -> usize {
-    let (DataDirState::Blank(member) | DataDirState::Member(_, member)) = dir_state;
-    let node_count = match member.members().count() {
+pub(crate) fn peer_count(settings: &NodeSettings, member: Option<&LocalMember>) -> usize {
+    let node_count = match member.map_or(0, |member| member.members().count()) {
         0 => settings.join.len(),
         node_count => node_count,
     };
