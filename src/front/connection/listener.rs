@@ -442,7 +442,12 @@ impl ListenerState {
             let now = self.rt.now();
             self.budget.remove_unused_shares();
 
-            let idle_max = self.options.idle_max;
+            // A connection's activity has the time of the sweep before it, so a busy connection
+            // seems to have been idle for one interval.
+            let idle_max = self
+                .options
+                .idle_max
+                .map(|max| max.max(SWEEP_INTERVAL) + SWEEP_INTERVAL);
             let mut overdue = Vec::new();
             self.connections.with(|open| {
                 for (pipeline, stream, session) in open.values() {

@@ -54,8 +54,9 @@ pub(super) struct NativeContext {
 
 /// The longest time that a subscription goes without sending a frame.
 const KEEPALIVE_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// The shortest keepalive interval. An idle timeout of 0 would send empty frames without a pause.
-const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// The shortest keepalive interval. A connection may be silent for a second, however short the idle
+/// timeout is.
+const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// Returns the keepalive interval of subscriptions: half of the idle timeout, from
 /// [`KEEPALIVE_INTERVAL_MIN`] to [`KEEPALIVE_INTERVAL_MAX`].
@@ -79,7 +80,7 @@ mod tests {
 
     #[test]
     fn the_keepalive_interval_is_half_of_the_idle_timeout_within_bounds() {
-        for (idle_ms, expected_ms) in [(0, 10), (1_000, 500), (600_000, 30_000)] {
+        for (idle_ms, expected_ms) in [(0, 500), (3_000, 1_500), (600_000, 30_000)] {
             let interval = keepalive_interval(Some(Duration::from_millis(idle_ms)));
             assert_eq!(interval, Duration::from_millis(expected_ms));
         }

@@ -287,6 +287,36 @@ fn silence_is_broken_by_empty_frames() {
     });
 }
 
+#[test]
+fn a_short_idle_timeout_closes_no_active_connection_and_floods_none() {
+    for idle_ms in [0, 1, 20, 1000, 1500, 2000] {
+        let flags = format!("-s broker.connections.max.idle.ms={idle_ms}");
+        check_with(&flags, async move |node| {
+            let rt = node.runtime();
+            let id = node.create_topic("t", &[]).await;
+            let mut subscriber = Client::connect(&node, 0).await;
+            let request = subscribe(1 << 20, vec![part(id.0, 0, 0)]);
+            subscriber.send(&request, Vec::new()).await;
+
+            let began = rt.now();
+            for _ in 0..10 {
+                let frame = subscriber.read_frame().await;
+                assert!(frame.is_some(), "closed with {idle_ms} ms");
+            }
+            assert!(rt.now().since(began) >= 5 * SECOND, "{idle_ms} ms");
+
+            let pause = Duration::from_millis(idle_ms).max(SECOND) * 9 / 10;
+            let mut producer = node.client(0).await;
+            for _ in 0..10 {
+                producer.produce("t", 1, &batch(&["v"])).await;
+                rt.sleep(pause).await;
+            }
+            let closed = timeout(rt, 2 * SECOND, producer.read_frame()).await;
+            assert!(matches!(closed, Ok(None)), "open with {idle_ms} ms");
+        });
+    }
+}
+
 fn free(node: &TestNode) -> Vec<u64> {
     let door = node.native_listener(0);
     let mut free: Vec<u64> = door.pools().iter().map(|pool| pool.free()).collect();
