@@ -18,6 +18,8 @@ pub static LOGINS_FAILED: ProcessMetric = ProcessMetric::new();
 pub static HANDSHAKES_FAILED: ProcessMetric = ProcessMetric::new();
 /// The number of operations that the ACLs have denied, by operation, such as `Write`.
 pub static REQUESTS_DENIED: ProcessMetric = ProcessMetric::new();
+/// The number of produced batches that were refused or have timed out, by topic.
+pub static PRODUCE_ERRORS: ProcessMetric = ProcessMetric::new();
 /// The number of audit log lines that were not written. It has no label.
 pub static AUDIT_LINES_DROPPED: ProcessMetric = ProcessMetric::new();
 /// The number of connections closed at a limit, by the setting or quota that was reached.

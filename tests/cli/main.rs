@@ -47,6 +47,7 @@ mod owners;
 mod policy;
 mod preflight;
 mod produce;
+mod produce_errors;
 mod proxy;
 mod recover;
 mod recover_races;

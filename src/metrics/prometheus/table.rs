@@ -290,6 +290,8 @@ metrics! {
     Counter "tls_handshakes_failed_total" [listener] "TLS handshakes that failed" MetricSource::ProcessWide(&process_wide::HANDSHAKES_FAILED);
     Counter "logins_failed_total" [mechanism] "Logins that were refused" MetricSource::ProcessWide(&process_wide::LOGINS_FAILED);
     Counter "requests_denied_total" [operation] "Operations that were denied because the ACLs do not allow them" MetricSource::ProcessWide(&process_wide::REQUESTS_DENIED);
+    Counter "produce_errors_total" [topic] "Produced batches that were refused or have timed out, except for those that a producer sends again to a new leader. Unknown topics, and those after the first 100, share one series"
+        MetricSource::ProcessWide(&process_wide::PRODUCE_ERRORS);
     Counter "audit_lines_dropped_total" [] "Lines of the audit log that were not written"
         MetricSource::ProcessWide(&process_wide::AUDIT_LINES_DROPPED);
     Counter "connections_limited_total" [limit] "Connections that were closed because a limit was reached, by the name of the setting or quota"

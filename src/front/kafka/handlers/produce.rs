@@ -19,8 +19,9 @@ use super::produce_response::{
 };
 use crate::connection::{ApiId, Reply, Started, Task};
 use crate::operation::{
-    AcceptedBatches, AuthorizationResult, BatchLocation, BatchRejection, BatchValidator, TimeSlice,
-    TopicRef, ZstdSupport, is_leader_unknown, retry_during_elections,
+    AcceptedBatches, AuthorizationResult, BatchLocation, BatchRejection, BatchValidator,
+    FailedBatches, TimeSlice, TopicRef, ZstdSupport, is_leader_unknown, is_notable_error,
+    retry_during_elections,
 };
 
 /// The minimum timeout for the commit with acks=0 and acks=1. Kafka responds to these at the
@@ -110,6 +111,7 @@ async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started {
         }
 
         pending.pass_on_retriable_errors(&outcomes);
+        pending.report_errors(&outcomes);
         let reply = pending.build_reply(&outcomes);
 
         // The batches are slices of the frame, so its memory stays reserved until here.
@@ -277,10 +279,7 @@ fn topic_validator(
     name: &str,
     id: TopicId,
 ) -> Result<BatchValidator, BatchRejection> {
-    let topic = match call.version {
-        TOPIC_IDS_VERSION_MIN.. => TopicRef::Id(id),
-        _ => TopicRef::Name(name),
-    };
+    let topic = topic_ref(call.version, name, id);
     let zstd = match call.version {
         ZSTD_VERSION_MIN.. => ZstdSupport::Allowed,
         _ => ZstdSupport::Refused,
@@ -292,6 +291,14 @@ fn topic_validator(
         zstd,
         call.context.request_bytes_max,
     )
+}
+
+/// Returns the name or the id, whichever identifies a topic in this version of the request.
+fn topic_ref(version: i16, name: &str, id: TopicId) -> TopicRef<'_> {
+    match version {
+        TOPIC_IDS_VERSION_MIN.. => TopicRef::Id(id),
+        _ => TopicRef::Name(name),
+    }
 }
 
 /// Checks the ACLs of the transactional id for each transactional batch. One denial fails the whole
@@ -377,6 +384,28 @@ impl PendingProduce {
                 }
             }
         });
+    }
+
+    /// Reports the failed batches of each topic to the operator. With acks=0 every error counts,
+    /// because the producer sends no batch again.
+    fn report_errors(&self, outcomes: &[Result<ProducedBatch, Error>]) {
+        let responder = &self.responder;
+        for (name, id, slots) in &self.topics {
+            let mut failed = slots.iter().filter(|slot| {
+                let code = slot.error_code(outcomes);
+                is_notable_error(code) || (self.acks == 0 && !code.is_none())
+            });
+            let Some(first_error) = failed.next().and_then(|slot| slot.error(outcomes)) else {
+                continue;
+            };
+
+            let batches = FailedBatches {
+                topic: topic_ref(responder.version, name, *id),
+                count: 1 + failed.count(),
+                first_error,
+            };
+            batches.report(&responder.context.broker, &responder.session);
+        }
     }
 
     /// Builds the response from the outcomes. With acks=0 it sends nothing, and closes the

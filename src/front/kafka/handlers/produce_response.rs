@@ -10,7 +10,7 @@ use corelog_wire::kafka::{
 use smallvec::SmallVec;
 
 use super::super::context::BrokerEndpoint;
-use crate::operation::BatchRejection;
+use crate::operation::{ApiError, BatchRejection};
 
 /// The maximum number of partitions and records per request that get an error message.
 ///
@@ -40,6 +40,14 @@ pub(super) enum BatchStatus {
 }
 
 impl PartitionSlot {
+    /// Returns this partition's error with its message, or `None` if its batch was stored.
+    pub(super) fn error(&self, outcomes: &[Result<ProducedBatch, Error>]) -> Option<ApiError> {
+        match &self.status {
+            BatchStatus::Refused(rejection) => Some(rejection.error.clone()),
+            BatchStatus::Submitted(index) => outcomes[*index].as_ref().err().map(ApiError::from),
+        }
+    }
+
     /// Returns this partition's error code, given the outcomes of all submitted batches.
     pub(super) fn error_code(&self, outcomes: &[Result<ProducedBatch, Error>]) -> ErrorCode {
         match &self.status {

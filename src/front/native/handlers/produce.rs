@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use corelog_base::TopicId;
-use corelog_broker::{Acks, Error, ProduceRequest, ProducedBatch};
+use corelog_broker::{Acks, Broker, Error, ProduceRequest, ProducedBatch};
 use corelog_coordinator::transactions::TxnProtocol;
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::v1::ArchivedProducePart;
@@ -15,10 +15,10 @@ use smallvec::{SmallVec, smallvec};
 
 use super::super::call::{MalformedFrame, NativeCall};
 use super::names::validate_name;
-use crate::connection::{Started, Task};
+use crate::connection::{ClientSession, Started, Task};
 use crate::operation::{
-    AcceptedBatches, BatchLocation, BatchRejection, BatchValidator, TimeSlice, TopicRef,
-    ZstdSupport, broker_error_code,
+    AcceptedBatches, BatchLocation, BatchRejection, BatchValidator, FailedBatches, TimeSlice,
+    TopicRef, ZstdSupport, broker_error_code, is_notable_error,
 };
 
 /// The shortest time that a request with `acks=1` waits for its commit, because such clients may
@@ -166,6 +166,7 @@ async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProduce
     }
 
     let timing = call.timing.take();
+    let session = call.session.clone();
     let (responder, payload, credit) = call.into_parts();
     let (parts, recompressed) = plan.batches.take_parts(payload);
     let request = ProduceRequest {
@@ -176,11 +177,14 @@ async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProduce
     let submitted = responder.context.broker.submit_timed(request, timing).await;
 
     let admissions = plan.admissions;
+    let topic_runs = plan.topic_runs;
     Started::Pending(Box::pin(async move {
         let outcomes = submitted.outcomes().await;
         let parts = admissions
             .iter()
             .map(|admission| response_entry(admission, &outcomes));
+        let codes = parts.clone().map(|part| ErrorCode(part.error));
+        report_errors(&responder.context.broker, &session, &topic_runs, codes);
         let reply = responder.reply(&V::build_response(parts));
 
         // The memory of the batches stays reserved until all have an outcome.
@@ -199,6 +203,8 @@ struct NativeProducePlan {
     /// The result of validating each batch of the request: its index among the submitted batches,
     /// or the error that refused it.
     admissions: SmallVec<[Result<usize, ErrorCode>; 1]>,
+    /// The topic and the number of each run of consecutive batches, in the order of the request.
+    topic_runs: SmallVec<[(TopicId, usize); 1]>,
     /// The accepted batches.
     batches: AcceptedBatches,
 }
@@ -282,7 +288,10 @@ impl NativeProducePlan {
             _ => (Acks::Commit, request.timeout.max(COMMIT_WAIT_MIN)),
         };
 
+        let runs = request.parts.chunk_by(|a, b| a.topic == b.topic);
+
         NativeProducePlan {
+            topic_runs: runs.map(|run| (TopicId(run[0].topic), run.len())).collect(),
             transactional_id: None,
             acks,
             timeout,
@@ -319,6 +328,30 @@ impl NativeProducePlan {
         self.batches
             .accept_or_lend(validator, location, bytes, &call.session, lender)
             .map_err(|rejection| rejection.error.code)
+    }
+}
+
+/// Reports the failed batches of each topic to the operator. `codes` has the error code of each
+/// batch, in the order of the request.
+fn report_errors(
+    broker: &Broker,
+    session: &ClientSession,
+    topic_runs: &[(TopicId, usize)],
+    mut codes: impl Iterator<Item = ErrorCode>,
+) {
+    for &(topic, batch_count) in topic_runs {
+        let run = codes.by_ref().take(batch_count);
+        let mut failed = run.filter(|code| is_notable_error(*code));
+        let Some(first_code) = failed.next() else {
+            continue;
+        };
+
+        let batches = FailedBatches {
+            topic: TopicRef::Id(topic),
+            count: 1 + failed.count(),
+            first_error: first_code.into(),
+        };
+        batches.report(broker, session);
     }
 }
 
