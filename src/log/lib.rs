@@ -53,7 +53,7 @@ pub use options::{
     BulkOptions, CompactionConfig, Durability, GroupConfig, JournalOptions, LogOptions,
     ScrubOptions,
 };
-pub use read::plans::{BatchRead, EntryRead, EntryReadPlan, ReadPlan};
+pub use read::plans::{BatchRead, EntryRead, EntryReadPlan, ReadPlan, SegmentBatches};
 pub use read::upload_reader::UploadReader;
 pub use recovery::retired_journals::remove_retired_journals;
 pub use recovery::scan::{RecoveryScan, ScanShare, scan, scan_with_progress};

@@ -138,9 +138,17 @@ pub struct FetchOptions {
     /// The size limit across all partitions. The first partition that has data returns one batch
     /// even if that exceeds the limit.
     pub bytes_max: u64,
+    /// The broker's own limit, such as a quota. The client can't raise it for a large batch. So a
+    /// partition's first batch may exceed it if that batch is larger than all before it together.
+    pub soft_bytes_max: u64,
 }
 
 impl FetchOptions {
+    /// Returns the size at which a response is full.
+    pub(crate) fn full_bytes(&self) -> u64 {
+        self.bytes_max.min(self.soft_bytes_max)
+    }
+
     /// Whether the fetch wants only the records that exist, and doesn't wait for new ones. Such a
     /// fetch sees all records that were acknowledged before it began.
     pub fn is_immediate(&self) -> bool {
@@ -148,7 +156,7 @@ impl FetchOptions {
     }
 }
 
-/// A single fetch: its partitions, and the fields of [`FetchOptions`].
+/// A single fetch: its partitions, and the client's fields of [`FetchOptions`].
 #[derive(Clone, Debug)]
 pub struct FetchRequest {
     pub source: FetchSource,
@@ -187,6 +195,8 @@ pub struct FetchedPartition {
     pub location: RecordLocation,
     /// The estimated size of the batches that follow the returned ones.
     pub(crate) backlog_bytes: u64,
+    /// The exact size of the first of those batches. `None` if only a read from disk can find it.
+    pub(crate) next_batch_bytes: Option<u64>,
     /// The leader's epoch, if that leader has not established its high watermark yet. A fetch waits
     /// for the high watermark as it does for records, and fails with `NotLeader` if the wait
     /// expires.
@@ -236,6 +246,56 @@ impl FetchedPartition {
             None => !at_least_one_batch,
         };
         fetched
+    }
+
+    /// Returns the size of the first batch, or `None` if there are no batches.
+    pub(crate) fn first_batch_bytes(&self) -> Option<u64> {
+        let buffer = self.batches.first()?;
+        let batch = match corelog_record::iter_batches(buffer).next() {
+            Some(Ok((_, batch))) => batch,
+            _ => &buffer[..],
+        };
+        Some(batch.len() as u64)
+    }
+
+    /// Drops the batches from the first one on that exceeds `bytes_max`.
+    pub(crate) fn truncate(&mut self, bytes_max: u64) {
+        let bytes_before = self.bytes();
+        let mut kept_bytes = 0;
+
+        for buffer in std::mem::take(&mut self.batches) {
+            if kept_bytes + buffer.len() as u64 <= bytes_max {
+                kept_bytes += buffer.len() as u64;
+                self.batches.push(buffer);
+                continue;
+            }
+
+            let mut end = 0;
+            self.has_more = true;
+            self.next_batch_bytes = None;
+            for (_, batch) in corelog_record::iter_batches(&buffer).flatten() {
+                if kept_bytes + batch.len() as u64 > bytes_max {
+                    self.next_batch_bytes = Some(batch.len() as u64);
+                    break;
+                }
+                kept_bytes += batch.len() as u64;
+                end += batch.len();
+            }
+            if end > 0 {
+                self.batches.push(buffer.slice(..end));
+            }
+            break;
+        }
+
+        // Batches from disk keep their whole block allocated, which no reservation covers.
+        if 2 * kept_bytes < bytes_before && kept_bytes > 0 {
+            self.batches = vec![self.batches.concat().into()];
+        }
+
+        self.backlog_bytes += bytes_before - kept_bytes;
+        // List only the aborted transactions that overlap the remaining batches.
+        let end = self.next_offset().unwrap_or(Offset(0));
+        self.aborted.retain(|aborted| aborted.first_offset < end);
     }
 
     /// Fails with `NotLeader` if the leader has not established its high watermark yet.

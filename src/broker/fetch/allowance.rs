@@ -2,42 +2,53 @@
 
 use corelog_rt::{Credit, Credits};
 
+use super::budget::ResponseLimits;
+use crate::api::FetchOptions;
+
 /// The size of the records that any response may carry without a reservation from the shared pool.
 /// They count as the connection's own memory.
 const UNRESERVED_BYTES_MAX: u64 = 64 << 10;
+/// The space for the records that arrive while a response waits for memory. Without it, they would
+/// displace the batch for which the response has waited.
+const ARRIVING_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for a response's records, and the memory reserved for them.
+/// The size limits for a response's records, and the memory reserved for them.
 pub(crate) struct ReadAllowance<'a> {
     /// The pool for records that were read and are not sent yet. `None` for a reader that bounds
     /// its memory itself.
     pool: Option<&'a Credits>,
-    /// The request's own size limit.
-    requested_bytes: u64,
+    /// The limit that only the response's first batch may exceed.
+    bytes_max: u64,
+    /// The size up to which the response is filled if there is enough memory.
+    wanted_bytes: u64,
+    /// The memory that the response has found without waiting. Memory that it waits for is only for
+    /// one large batch, which earlier partitions would otherwise displace.
+    available_bytes: u64,
     credit: Option<Credit>,
 }
 
 impl<'a> ReadAllowance<'a> {
     /// Creates an allowance without a reservation.
-    pub(crate) fn new(pool: Option<&'a Credits>, requested_bytes: u64) -> Self {
+    pub(crate) fn new(pool: Option<&'a Credits>, options: FetchOptions) -> Self {
         Self {
             pool,
-            requested_bytes,
+            bytes_max: options.bytes_max,
+            wanted_bytes: options.full_bytes(),
+            available_bytes: pool.map_or(u64::MAX, |_| UNRESERVED_BYTES_MAX),
             credit: None,
         }
     }
 
-    /// Returns the size limit for the records. Only a response's first batch may exceed it.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.requested_bytes.min(self.covered_bytes())
+    /// Returns the size limits for the records.
+    pub(crate) fn limits(&self) -> ResponseLimits {
+        ResponseLimits {
+            bytes_max: self.bytes_max,
+            allowance_bytes: self.wanted_bytes.min(self.available_bytes),
+        }
     }
 
-    /// Whether a response may hold `bytes` of records.
-    pub(crate) fn covers(&self, bytes: u64) -> bool {
-        bytes <= self.covered_bytes()
-    }
-
-    /// Reserves as much of the request's limit as is free, unless `expected_bytes` are so few that
-    /// the response is unlikely to need it. Never waits.
+    /// Reserves as much of the wanted size as is free, unless `expected_bytes` are so few that the
+    /// response is unlikely to need it. Never waits.
     pub(crate) fn reserve_available(&mut self, expected_bytes: u64) {
         let Some(pool) = self.pool else {
             return;
@@ -46,34 +57,45 @@ impl<'a> ReadAllowance<'a> {
             return;
         }
 
-        let mut bytes = self.requested_bytes;
+        let mut bytes = self.wanted_bytes;
         while self.credit.is_none() && bytes > UNRESERVED_BYTES_MAX {
             self.credit = pool.try_take(bytes);
+            if self.credit.is_some() {
+                self.available_bytes = bytes;
+            }
             bytes /= 2;
         }
     }
 
-    /// Waits until it can reserve `bytes`, or the whole pool if that is smaller. The caller must
-    /// hold no records while it waits.
-    pub(crate) async fn reserve(&mut self, bytes: u64) {
-        if let Some(pool) = self.pool {
-            // Release the old reservation first, or the wait could depend on it.
+    /// Returns whether a response may hold `bytes` of records, and reserves them if necessary.
+    /// Never waits. The whole pool is enough for any size. A failure releases the reservation.
+    pub(crate) fn try_cover(&mut self, bytes: u64) -> bool {
+        if let Some(pool) = self.pool
+            && bytes > self.available_bytes
+        {
             self.credit = None;
-            self.credit = Some(pool.take(bytes.min(pool.total())).await);
+            self.credit = pool.try_take(bytes.min(pool.total()));
+            return self.credit.is_some();
         }
+        true
+    }
+
+    /// Waits until it can reserve a little more than `bytes`, or the whole pool if that is smaller.
+    /// The response is then limited to that size. The caller must hold no records while it waits.
+    pub(crate) async fn reserve(&mut self, bytes: u64) {
+        let Some(pool) = self.pool else {
+            return;
+        };
+        let bytes = bytes + ARRIVING_BYTES_MAX;
+        self.bytes_max = self.bytes_max.min(bytes);
+
+        // Release the old reservation first, or the wait could depend on it.
+        self.credit = None;
+        self.credit = Some(pool.take(bytes.min(pool.total())).await);
     }
 
     /// Returns the reservation, which must be held until the records are sent.
     pub(crate) fn into_credit(self) -> Option<Credit> {
         self.credit
-    }
-
-    /// Returns the size of the records for which there is memory.
-    fn covered_bytes(&self) -> u64 {
-        if self.pool.is_none() {
-            return u64::MAX;
-        }
-        let reserved_bytes = self.credit.as_ref().map_or(0, Credit::amount);
-        reserved_bytes.max(UNRESERVED_BYTES_MAX)
     }
 }

@@ -1,8 +1,26 @@
 //! Divides the size limit of a response among its partitions.
 //!
-//! The cores read at the same time, so each partition gets its own limit beforehand: a *grant*.
-//! Grants follow what the partitions are known to have, in the order of the request. A partition
-//! may deliver less than its grant. Then another *round* gives the rest to those that were cut.
+//! Kafka reads one partition after the other, and each gets the space that the earlier ones have
+//! left. Here the cores read at the same time, so each partition gets its own limit beforehand: a
+//! *grant*. Grants follow estimates, but the replies show where those were wrong. Another *round*
+//! then reads the partitions that got too little. So the estimates decide the number of rounds, and
+//! not what a response has.
+
+/// The most rounds for a response that has records. Each delays the response by a read.
+const ROUNDS_MAX: u32 = 8;
+/// A round without estimates grants this fraction of the response to a partition whose next batch
+/// has an unknown size. That bounds the reads from disk that may find nothing that fits.
+const PROBE_DIVISOR: u64 = 64;
+
+/// The limits on the size of a response's records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResponseLimits {
+    /// The client's limit. Only the first batch of a response may exceed it.
+    pub(super) bytes_max: u64,
+    /// The broker's limit, which is at most the client's. One partition's first batch may exceed it
+    /// if that batch is larger than all before it in the response.
+    pub(super) allowance_bytes: u64,
+}
 
 /// The size limit of one read from one partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,10 +33,12 @@ pub(super) struct Grant {
 /// What one partition could add to a response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Demand {
-    /// The client's limit for this partition.
+    /// The limit for this partition.
     pub(super) bytes_max: u64,
     /// The estimated size of all readable batches from the requested offset on.
     pub(super) expected_bytes: u64,
+    /// The size of the batch at the requested offset, if a read has found it.
+    pub(super) first_batch_bytes: Option<u64>,
     /// The partition's read in an earlier round for this response, if there was one.
     pub(super) previous: Option<PreviousRead>,
     /// The limit of the partition's read in this round. `None` if it isn't read.
@@ -33,56 +53,133 @@ pub(super) struct PreviousRead {
     pub(super) bytes: u64,
     /// Whether the partition has further batches.
     pub(super) has_more: bool,
+    /// The size of the first of those, if a read has found it.
+    pub(super) next_batch_bytes: Option<u64>,
 }
 
-/// The most rounds for a response that has records. Each delays the response by a read.
-const ROUNDS_MAX: u32 = 3;
+/// The space of a response, which its partitions take in their order.
+pub(super) struct ResponseSpace {
+    limits: ResponseLimits,
+    used_bytes: u64,
+}
 
-/// Sets the grants of round number `round`, counted from 0, for a response of `budget_bytes`.
-///
-/// The first round reads every partition, if only for its offsets and errors. The response is
-/// complete once a round grants nothing.
-pub(super) fn grant_round(demands: &mut [Demand], budget_bytes: u64, round: u32) {
-    let held_bytes: u64 = demands.iter().map(Demand::held_bytes).sum();
-    let mut free_bytes = budget_bytes.saturating_sub(held_bytes);
-    let may_continue = held_bytes == 0 || round < ROUNDS_MAX;
+impl ResponseSpace {
+    pub(super) fn new(limits: ResponseLimits) -> Self {
+        Self {
+            limits,
+            used_bytes: 0,
+        }
+    }
 
-    // As in Kafka, the first partition with records delivers a batch whatever its size. Otherwise
-    // a large batch would never be sent while other partitions are busy.
-    let first = demands.iter().position(Demand::has_records).unwrap_or(0);
+    /// Returns the most that the partition whose turn it is may deliver.
+    pub(super) fn limit_for(&self, demand: &Demand) -> Grant {
+        let client_bytes = self.limits.bytes_max.saturating_sub(self.used_bytes);
+        let client_bytes = client_bytes.min(demand.bytes_max);
+        let mut bytes = client_bytes.min(self.free_bytes());
 
-    for (index, demand) in demands.iter_mut().enumerate() {
-        let available_bytes = free_bytes + demand.held_bytes();
-        let wanted_bytes = demand.wanted_bytes();
-        let min_one_batch = index == first;
-
-        if let Some(previous) = demand.previous {
-            let lacks_first_batch =
-                min_one_batch && previous.bytes == 0 && !previous.grant.min_one_batch;
-
-            // Another read repeats the bytes of the previous one, so it must gain enough.
-            let wants_more = wanted_bytes > previous.grant.bytes.max(previous.bytes);
-            let doubled_bytes = previous.grant.bytes.saturating_mul(2);
-            let is_large_gain =
-                available_bytes > doubled_bytes && available_bytes >= budget_bytes / 2;
-            let has_space = wanted_bytes <= available_bytes || is_large_gain;
-            let is_worthwhile = may_continue && wants_more && has_space;
-
-            let reads_again = previous.has_more && (lacks_first_batch || is_worthwhile);
-            if !reads_again {
-                continue;
+        // As in Kafka, the first partition with records delivers a batch whatever its size. The
+        // client may permit more than the broker does. Then the small records of earlier
+        // partitions must not keep a large batch out of every response.
+        let min_one_batch = self.used_bytes == 0;
+        if let Some(batch_bytes) = demand.first_batch_bytes {
+            let may_exceed_allowance =
+                self.used_bytes <= self.limits.allowance_bytes && batch_bytes > self.used_bytes;
+            if min_one_batch || (may_exceed_allowance && batch_bytes <= client_bytes) {
+                bytes = bytes.max(batch_bytes);
             }
         }
 
-        let bytes = wanted_bytes.min(available_bytes);
-        free_bytes = available_bytes - bytes;
-        demand.grant = Some(Grant {
+        Grant {
             bytes,
             min_one_batch,
-        });
+        }
     }
 
-    share_surplus(demands, free_bytes);
+    /// Takes the space for the batches that a partition has delivered within `limit`.
+    ///
+    /// Kafka fills a partition's limit with a part of the batch that doesn't fit. Here that space
+    /// stays empty. So a partition that lags takes a known size, and needs no second round.
+    pub(super) fn take_delivered(&mut self, demand: &Demand, limit: Grant) {
+        let held_bytes = demand.held_bytes();
+        if held_bytes == 0 || demand.exceeds(limit) {
+            return;
+        }
+
+        let is_cut = demand.has_more() && demand.is_complete(limit);
+        self.used_bytes += if is_cut {
+            limit.bytes
+        } else {
+            held_bytes.min(limit.bytes)
+        };
+    }
+
+    /// Returns the rest of the allowance.
+    fn free_bytes(&self) -> u64 {
+        self.limits.allowance_bytes.saturating_sub(self.used_bytes)
+    }
+
+    /// Returns the size that a partition is assumed to deliver in round number `round`.
+    ///
+    /// An estimate that is too high takes the space of all later partitions. So from the third
+    /// round on, every other round counts only on the next batch of each partition.
+    fn assumed_bytes(&self, demand: &Demand, round: u32) -> u64 {
+        let known_bytes = demand.known_bytes();
+        let estimated_bytes = demand.expected_bytes.max(known_bytes.unwrap_or(0));
+        if round < 2 || !round.is_multiple_of(2) {
+            return estimated_bytes;
+        }
+
+        let allowance_bytes = self.limits.allowance_bytes;
+        match known_bytes {
+            Some(bytes) => bytes,
+            None if self.free_bytes() > allowance_bytes / 2 => {
+                estimated_bytes.min(demand.held_bytes() + allowance_bytes / PROBE_DIVISOR + 1)
+            }
+            None => estimated_bytes,
+        }
+    }
+}
+
+/// Sets the grants of round number `round`, counted from 0.
+///
+/// The first round reads every partition, if only for its offsets and errors. The response is
+/// complete once a round grants nothing.
+pub(super) fn grant_round(demands: &mut [Demand], limits: ResponseLimits, round: u32) {
+    let mut space = ResponseSpace::new(limits);
+    // Whether the earlier partitions have their final sizes, so that the limit is no guess.
+    let mut is_limit_exact = round > 0;
+
+    for (index, demand) in demands.iter_mut().enumerate() {
+        let limit = space.limit_for(demand);
+        let lacks_first_batch = limit.min_one_batch && demand.held_bytes() == 0;
+        if demand.is_complete(limit) || (round >= ROUNDS_MAX && !lacks_first_batch) {
+            space.take_delivered(demand, limit);
+            continue;
+        }
+
+        demand.bytes_max = if demand.exceeds(limit) {
+            0
+        } else {
+            limit.bytes
+        };
+        let assumed_bytes = space.assumed_bytes(demand, round);
+        let wanted_bytes = if is_limit_exact {
+            limit.bytes
+        } else {
+            demand.with_margin(assumed_bytes)
+        };
+        is_limit_exact = false;
+
+        // Such a read has no bound, so it is not for each partition that is probably empty.
+        let min_one_batch = limit.min_one_batch && (assumed_bytes > 0 || index == 0);
+        demand.grant = Some(Grant {
+            bytes: wanted_bytes.min(demand.bytes_max),
+            min_one_batch,
+        });
+        space.used_bytes += assumed_bytes.min(demand.bytes_max.max(u64::from(min_one_batch)));
+    }
+
+    share_surplus(demands, space.free_bytes());
 }
 
 /// Divides `surplus_bytes` evenly among the grants that are below their partitions' limits, because
@@ -95,165 +192,76 @@ fn share_surplus(demands: &mut [Demand], surplus_bytes: u64) {
 
     for demand in demands {
         if let Some(grant) = &mut demand.grant {
-            grant.bytes = demand.bytes_max.min(grant.bytes + share_bytes);
+            grant.bytes = demand
+                .bytes_max
+                .min(grant.bytes.saturating_add(share_bytes));
         }
     }
 }
 
 impl Demand {
+    /// Estimates the size that the partition would deliver if the response had no limit.
+    pub(super) fn deliverable_bytes(&self) -> u64 {
+        // The response's first batch may exceed its partition's limit.
+        self.held_bytes()
+            .max(self.expected_bytes.min(self.bytes_max))
+    }
+
     /// Returns the size of the batches that the response has from this partition so far.
     fn held_bytes(&self) -> u64 {
         self.previous.map_or(0, |previous| previous.bytes)
     }
 
-    /// Whether the partition is read in this round, with a grant below the client's limit.
+    /// Whether an earlier round has left batches out.
+    fn has_more(&self) -> bool {
+        self.previous.is_some_and(|previous| previous.has_more)
+    }
+
+    /// Returns the size of the held batches and of the next one, if that is known.
+    fn known_bytes(&self) -> Option<u64> {
+        match self.previous {
+            Some(previous) => Some(previous.bytes + previous.next_batch_bytes?),
+            None => self.first_batch_bytes,
+        }
+    }
+
+    /// Whether even the partition's first batch is known not to fit `limit`.
+    fn exceeds(&self, limit: Grant) -> bool {
+        self.first_batch_bytes
+            .is_some_and(|bytes| bytes > limit.bytes)
+    }
+
+    /// Whether the partition was read, and another read within `limit` would gain nothing.
+    fn is_complete(&self, limit: Grant) -> bool {
+        let Some(previous) = self.previous else {
+            return false;
+        };
+
+        // A read from disk may return less than its grant, and would do so again.
+        let lacks_first_batch =
+            limit.min_one_batch && previous.bytes == 0 && !previous.grant.min_one_batch;
+        let had_limit = previous.grant.bytes >= limit.bytes && !lacks_first_batch;
+        let is_full = self.known_bytes().is_some_and(|bytes| bytes > limit.bytes);
+        !previous.has_more || had_limit || is_full
+    }
+
+    /// Whether the partition is read in this round, with a grant below its limit.
     fn can_grow(&self) -> bool {
         self.grant.is_some_and(|grant| grant.bytes < self.bytes_max)
     }
 
-    /// Whether the partition has records to deliver, or is expected to.
-    fn has_records(&self) -> bool {
-        match self.previous {
-            Some(previous) => previous.bytes > 0 || previous.has_more,
-            None => self.expected_bytes > 0,
-        }
-    }
-
-    /// Returns the grant with which the partition is likely to deliver all that it may.
-    fn wanted_bytes(&self) -> u64 {
-        // An estimate that is one byte short would cost a whole batch.
-        let padded_bytes = self.expected_bytes.saturating_add(self.expected_bytes / 4);
-        // A grant that was too small is at least doubled, so that the rounds end.
+    /// Returns the grant for a partition that is assumed to deliver `assumed_bytes`.
+    fn with_margin(&self, assumed_bytes: u64) -> u64 {
+        // An estimate that is one byte short would cost another round.
+        let padded_bytes = assumed_bytes.saturating_add(assumed_bytes / 4);
+        // A grant that was too small is at least doubled, so that the rounds end soon.
         let doubled_bytes = self
             .previous
-            .map_or(0, |previous| previous.grant.bytes.saturating_mul(2).max(1));
-        padded_bytes.max(doubled_bytes).min(self.bytes_max)
+            .map_or(0, |previous| previous.grant.bytes.saturating_mul(2));
+        padded_bytes.max(doubled_bytes)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use corelog_base::Random;
-
-    use super::*;
-
-    /// A partition of a test: the sizes of its batches, and what is expected of it at first.
-    struct Partition {
-        batches: Vec<u64>,
-        expected_bytes: u64,
-    }
-
-    /// The bytes that each partition has in the response, and the bytes of all reads.
-    struct Response {
-        delivered: Vec<u64>,
-        read_bytes: u64,
-    }
-
-    fn partition(batches: &[u64], expected_bytes: u64) -> Partition {
-        Partition {
-            batches: batches.to_vec(),
-            expected_bytes,
-        }
-    }
-
-    /// Runs rounds until the response is complete.
-    fn respond(partitions: &[Partition], bytes_max: u64, budget_bytes: u64) -> Response {
-        let demand_of = |partition: &Partition| Demand {
-            bytes_max,
-            expected_bytes: partition.expected_bytes,
-            previous: None,
-            grant: None,
-        };
-        let mut demands: Vec<Demand> = partitions.iter().map(demand_of).collect();
-        let mut read_bytes = 0;
-
-        for round in 0..=ROUNDS_MAX + 1 {
-            grant_round(&mut demands, budget_bytes, round);
-            if demands.iter().all(|demand| demand.grant.is_none()) {
-                return Response {
-                    delivered: demands.iter().map(Demand::held_bytes).collect(),
-                    read_bytes,
-                };
-            }
-
-            for (demand, partition) in demands.iter_mut().zip(partitions) {
-                let Some(grant) = demand.grant.take() else {
-                    continue;
-                };
-                let mut bytes = 0;
-                for batch in &partition.batches {
-                    if bytes + batch > grant.bytes && !(bytes == 0 && grant.min_one_batch) {
-                        break;
-                    }
-                    bytes += batch;
-                }
-
-                read_bytes += bytes;
-                demand.expected_bytes = partition.batches.iter().sum();
-                demand.previous = Some(PreviousRead {
-                    grant,
-                    bytes,
-                    has_more: bytes < demand.expected_bytes,
-                });
-            }
-        }
-        panic!("the rounds do not end");
-    }
-
-    #[test]
-    fn lagging_partitions_fill_the_response_in_order() {
-        let partitions = [(); 5].map(|()| partition(&[10; 50], 500));
-        let response = respond(&partitions, 100, 250);
-        assert_eq!(response.delivered, [100, 100, 50, 0, 0]);
-        assert_eq!(response.read_bytes, 250);
-    }
-
-    #[test]
-    fn a_partition_that_cannot_deliver_passes_its_budget_on() {
-        let partitions = [
-            partition(&[], u64::MAX),
-            partition(&[], u64::MAX),
-            partition(&[10; 50], u64::MAX),
-            partition(&[10; 3], u64::MAX),
-        ];
-        let response = respond(&partitions, 100, 200);
-        assert_eq!(response.delivered, [0, 0, 100, 30]);
-        assert_eq!(response.read_bytes, 130);
-    }
-
-    #[test]
-    fn a_large_first_batch_is_delivered_beside_busy_partitions() {
-        let partitions = [partition(&[900], 0), partition(&[10; 50], 500)];
-        assert_eq!(respond(&partitions, 100, 200).delivered[0], 900);
-    }
-
-    #[test]
-    fn whatever_is_expected_a_response_makes_progress_and_holds_all_that_fits_easily() {
-        let mut random = Random::new(7);
-        for _ in 0..20_000 {
-            let mut partitions = Vec::new();
-            for _ in 0..=random.below(12) {
-                let size_max = 1 << random.below(8);
-                let sizes = (0..random.below(6)).map(|_| 1 + random.below(size_max));
-                let batches: Vec<u64> = sizes.collect();
-                let guesses = [0, 1, 100, batches.iter().sum(), u64::MAX];
-                partitions.push(partition(&batches, guesses[random.below(5) as usize]));
-            }
-            let bytes_max = 1 << random.below(12);
-            let budget_bytes = 1 << random.below(14);
-
-            let response = respond(&partitions, bytes_max, budget_bytes);
-
-            let sizes = partitions.iter().map(|each| each.batches.iter().sum());
-            let sizes: Vec<u64> = sizes.collect();
-            if let Some(first) = sizes.iter().position(|size| *size > 0) {
-                assert!(response.delivered[first] > 0);
-            }
-            if sizes.iter().all(|size| *size <= bytes_max)
-                && 4 * sizes.iter().sum::<u64>() <= budget_bytes
-            {
-                assert_eq!(response.delivered, sizes);
-            }
-        }
-    }
-}
+#[path = "budget_test.rs"]
+mod tests;

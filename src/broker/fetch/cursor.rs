@@ -19,7 +19,17 @@ pub(super) struct Cursor {
     last_read: Option<LastRead>,
     /// The limit of the latest read for the response that is being built.
     grant: Option<Grant>,
+    /// The last batch that a read has left out for its size. It outlives that read, so that no
+    /// later one goes to the disk only to find that the batch still doesn't fit.
+    left_out: Option<LeftOutBatch>,
     watch: Watch,
+}
+
+/// The size of the first batch that a read from `offset` returns.
+#[derive(Clone, Copy)]
+struct LeftOutBatch {
+    offset: Offset,
+    bytes: u64,
 }
 
 /// What a partition's core has replied to a read.
@@ -28,6 +38,8 @@ struct LastRead {
     offsets: Range<Offset>,
     /// The size of the returned batches.
     bytes: u64,
+    /// The size of the first of them, or 0 without one.
+    first_batch_bytes: u64,
     /// The reply. It has its batches only until they are sent or released.
     outcome: Result<FetchedPartition>,
 }
@@ -78,6 +90,7 @@ impl Cursor {
             part,
             last_read: None,
             grant: None,
+            left_out: None,
             watch: Watch::default(),
         }
     }
@@ -178,10 +191,12 @@ impl Cursor {
             grant,
             bytes: self.held_bytes(),
             has_more: self.has_more(),
+            next_batch_bytes: self.next_batch_bytes(),
         });
         Demand {
             bytes_max: self.part.bytes_max,
             expected_bytes: self.expected_bytes(),
+            first_batch_bytes: self.first_batch_bytes(),
             previous,
             grant: None,
         }
@@ -208,13 +223,22 @@ impl Cursor {
     /// Stores the reply to a read.
     pub(super) fn finish_read(&mut self, outcome: Result<FetchedPartition>) {
         let from = self.part.offset;
-        let (end, bytes) = match &outcome {
-            Ok(fetched) => (fetched.next_offset().unwrap_or(from), fetched.bytes()),
-            Err(_) => (from, 0),
-        };
+        let mut end = from;
+        let mut bytes = 0;
+        let mut first_batch_bytes = 0;
+        if let Ok(fetched) = &outcome {
+            end = fetched.next_offset().unwrap_or(from);
+            bytes = fetched.bytes();
+            first_batch_bytes = fetched.first_batch_bytes().unwrap_or(0);
+            if let Some(bytes) = fetched.next_batch_bytes {
+                self.left_out = Some(LeftOutBatch { offset: end, bytes });
+            }
+        }
+
         self.last_read = Some(LastRead {
             offsets: from..end,
             bytes,
+            first_batch_bytes,
             outcome,
         });
 
@@ -246,37 +270,21 @@ impl Cursor {
         }
     }
 
-    /// Drops the batches from the end of the last read that exceed `bytes_max`. With
-    /// `min_one_batch`, the first stays.
+    /// Drops the batches from the end of the last read that exceed `limit`.
     pub(super) fn truncate(&mut self, limit: Grant) {
         if self.held_bytes() <= limit.bytes {
             return;
         }
         let Some(LastRead {
             outcome: Ok(mut fetched),
-            bytes: bytes_before,
             ..
         }) = self.last_read.take()
         else {
             unreachable!("only a successful read holds bytes");
         };
 
-        let count_min = usize::from(limit.min_one_batch);
-        let mut bytes = bytes_before;
-        while bytes > limit.bytes
-            && fetched.batches.len() > count_min
-            && let Some(batch) = fetched.batches.pop()
-        {
-            bytes -= batch.len() as u64;
-        }
-
-        if bytes < bytes_before {
-            fetched.has_more = true;
-            fetched.backlog_bytes += bytes_before - bytes;
-            // List only the aborted transactions that overlap the remaining batches.
-            let end = fetched.next_offset().unwrap_or(Offset(0));
-            fetched.aborted.retain(|aborted| aborted.first_offset < end);
-        }
+        fetched.truncate(limit.bytes);
+        self.grant = Some(limit);
         self.finish_read(Ok(fetched));
     }
 
@@ -307,9 +315,33 @@ impl Cursor {
         let (Some(fetched), Some(bytes)) = (self.fetched(), self.bytes_read_ahead()) else {
             return u64::MAX;
         };
-        // An estimate of 0 must not hide batches that are known to exist.
-        let backlog_bytes = fetched.backlog_bytes.max(u64::from(fetched.has_more));
-        bytes + backlog_bytes + self.watch.reported_bytes
+        // An estimate must not hide batches that are known to exist.
+        let backlog_bytes_min = if fetched.has_more {
+            self.next_batch_bytes().unwrap_or(1)
+        } else {
+            0
+        };
+        bytes + fetched.backlog_bytes.max(backlog_bytes_min) + self.watch.reported_bytes
+    }
+
+    /// Returns the size of the batch at the consumer's position, if a read has found it.
+    fn first_batch_bytes(&self) -> Option<u64> {
+        match &self.last_read {
+            Some(read) if read.offsets.start == self.part.offset && read.bytes > 0 => {
+                Some(read.first_batch_bytes)
+            }
+            _ => self.left_out_bytes_at(self.part.offset),
+        }
+    }
+
+    /// Returns the size of the batch after those of the last read, if a read has found it.
+    fn next_batch_bytes(&self) -> Option<u64> {
+        self.left_out_bytes_at(self.last_read.as_ref()?.offsets.end)
+    }
+
+    fn left_out_bytes_at(&self, offset: Offset) -> Option<u64> {
+        let batch = self.left_out?;
+        (batch.offset == offset).then_some(batch.bytes)
     }
 
     /// Returns the size of the batches between the consumer's position and the end of the last

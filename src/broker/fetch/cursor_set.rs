@@ -2,7 +2,7 @@
 
 use corelog_base::{GroupId, IdMap};
 
-use super::budget::{Demand, Grant, grant_round};
+use super::budget::{Demand, Grant, ResponseLimits, ResponseSpace, grant_round};
 use super::cursor::Cursor;
 use crate::api::items::{FetchItem, SmallList};
 use crate::api::{FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes};
@@ -52,6 +52,18 @@ struct Entry {
     /// The cursor's place in the order of reads. Lower ranks are served first.
     rank: u64,
     is_active: bool,
+}
+
+impl Entry {
+    /// Returns the partition's part of the response. With records it gets the rank after
+    /// `last_rank`, so that no partition fills every response.
+    fn take_outcome(&mut self, last_rank: &mut u64) -> Result<FetchedPartition> {
+        if self.cursor.held_bytes() > 0 {
+            *last_rank += 1;
+            self.rank = *last_rank;
+        }
+        self.cursor.take_outcome()
+    }
 }
 
 /// One read that a round requests from a partition's core.
@@ -278,17 +290,16 @@ impl CursorSet {
     /// Estimates the size of the batches that the cursors at `due` could add to a response.
     pub(crate) fn expected_bytes(&self, due: &[usize]) -> u64 {
         due.iter()
-            .map(|index| self.entry(*index).cursor.demand())
-            .map(|demand| demand.expected_bytes.min(demand.bytes_max))
+            .map(|index| self.entry(*index).cursor.demand().deliverable_bytes())
             .fold(0, u64::saturating_add)
     }
 
-    /// Plans a round of reads for a response of `budget_bytes`. Returns none once the response is
+    /// Plans a round of reads for a response within `limits`. Returns none once the response is
     /// complete. With `watch_bytes`, each read arms a watch for a fetch of that minimum size.
     pub(crate) fn plan_round(
         &mut self,
         due: &[usize],
-        budget_bytes: u64,
+        limits: ResponseLimits,
         round: u32,
         watch_bytes: Option<u64>,
     ) -> SmallList<PlannedRead> {
@@ -296,7 +307,7 @@ impl CursorSet {
             .iter()
             .map(|index| self.entry(*index).cursor.demand())
             .collect();
-        grant_round(&mut demands, budget_bytes, round);
+        grant_round(&mut demands, limits, round);
 
         let mut reads = SmallList::new();
         for (index, demand) in due.iter().zip(&demands) {
@@ -313,17 +324,20 @@ impl CursorSet {
         cursor.finish_read(outcome);
     }
 
-    /// Drops the batches that exceed the limits, and returns the size of the others. Batches exceed
-    /// them only if more than one partition was read as the first with records.
-    pub(crate) fn truncate(&mut self, due: &[usize], budget_bytes: u64) -> u64 {
+    /// Drops the batches that exceed the limits, and returns the size of the others. A round reads
+    /// too much if an earlier partition has more than was expected.
+    pub(crate) fn truncate(&mut self, due: &[usize], limits: ResponseLimits) -> u64 {
+        let mut space = ResponseSpace::new(limits);
         let mut held_bytes = 0;
         for index in due {
             let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
-            let free_bytes = budget_bytes.saturating_sub(held_bytes);
-            cursor.truncate(Grant {
-                bytes: free_bytes.min(cursor.part().bytes_max),
-                min_one_batch: held_bytes == 0,
-            });
+            if cursor.held_bytes() == 0 {
+                continue;
+            }
+
+            let limit = space.limit_for(&cursor.demand());
+            cursor.truncate(limit);
+            space.take_delivered(&cursor.demand(), limit);
             held_bytes += cursor.held_bytes();
         }
         held_bytes
@@ -357,15 +371,14 @@ impl CursorSet {
             .map(|assigned| {
                 let index = assigned.clone()?;
                 match &mut self.entries[index] {
-                    Some(entry) => entry.cursor.take_outcome(),
+                    Some(entry) => entry.take_outcome(&mut self.last_number),
                     None => Err(Error::UnknownPartition),
                 }
             })
             .collect()
     }
 
-    /// Returns the outcomes of the active cursors. Those with records move to the end of the order,
-    /// so that no partition fills every response.
+    /// Returns the outcomes of the active cursors.
     pub(crate) fn take_changed(&mut self) -> (Vec<FetchPart>, Outcomes<FetchedPartition>) {
         let mut active: SmallList<usize> = SmallList::from_slice(&self.active);
         active.sort_unstable_by_key(|index| self.entry(*index).rank);
@@ -374,12 +387,8 @@ impl CursorSet {
         let mut outcomes = Vec::with_capacity(active.len());
         for index in active {
             let entry = entry_mut(&mut self.entries, index);
-            if entry.cursor.held_bytes() > 0 {
-                self.last_number += 1;
-                entry.rank = self.last_number;
-            }
             parts.push(entry.cursor.part());
-            outcomes.push(entry.cursor.take_outcome());
+            outcomes.push(entry.take_outcome(&mut self.last_number));
         }
         (parts, outcomes)
     }

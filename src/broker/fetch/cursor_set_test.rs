@@ -2,6 +2,7 @@
 
 use corelog_base::{CoreId, GroupId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 
+use super::budget::ResponseLimits;
 use super::{CursorSet, PlannedRead, WaitDecision};
 use crate::Error;
 use crate::api::{
@@ -28,8 +29,11 @@ fn part(index: i32) -> (GroupId, FetchPart) {
 fn plan(set: &mut CursorSet, isolation: Isolation, bytes_min: u64) -> Vec<PlannedRead> {
     set.begin_fetch(FetchSource::Leader, isolation);
     let due = set.due_cursors();
-    set.plan_round(&due, BUDGET_BYTES, 0, Some(bytes_min))
-        .into_vec()
+    let limits = ResponseLimits {
+        bytes_max: BUDGET_BYTES,
+        allowance_bytes: BUDGET_BYTES,
+    };
+    set.plan_round(&due, limits, 0, Some(bytes_min)).into_vec()
 }
 
 /// Returns the partitions that the next fetch reads.

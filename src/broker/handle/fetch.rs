@@ -62,6 +62,7 @@ impl Broker {
             wait_max: request.wait_max,
             bytes_min: request.bytes_min,
             bytes_max: request.bytes_max,
+            soft_bytes_max: u64::MAX,
         };
 
         let mut fetcher = self.fetcher();
@@ -149,7 +150,7 @@ impl Fetcher {
         memory: Option<&Credits>,
         interrupted: impl Future<Output = ()>,
     ) -> Option<Credit> {
-        let bytes_min = options.bytes_min.min(options.bytes_max);
+        let bytes_min = options.bytes_min.min(options.full_bytes());
         let is_immediate = options.is_immediate() || bytes_min == 0;
         let can_wait = self.with_cursors(|cursors| {
             // A notice may be in transit, so only the partitions' cores know all that they have
@@ -255,28 +256,14 @@ impl Fetcher {
         memory: Option<&Credits>,
         watch_bytes: Option<u64>,
     ) -> ResponseRead {
-        let mut allowance = ReadAllowance::new(memory, options.bytes_max);
+        let mut allowance = ReadAllowance::new(memory, options);
         let mut has_waited_for_memory = false;
         loop {
             let due = self.with_cursors(|cursors| cursors.due_cursors());
-            for round in 0.. {
-                let reads = self.with_cursors(|cursors| {
-                    allowance.reserve_available(cursors.expected_bytes(&due));
-                    cursors.plan_round(&due, allowance.bytes(), round, watch_bytes)
-                });
-                if reads.is_empty() {
-                    break;
-                }
-
-                self.read_from_cores(options, reads).await;
-                // Another round gains nothing if every partition was read to its end.
-                if !self.with_cursors(|cursors| cursors.ends_wait(&due)) {
-                    break;
-                }
-            }
-
-            let bytes = self.with_cursors(|cursors| cursors.truncate(&due, allowance.bytes()));
-            if allowance.covers(bytes) || has_waited_for_memory {
+            let bytes = self
+                .read_in_rounds(&due, options, &mut allowance, watch_bytes)
+                .await;
+            if has_waited_for_memory || allowance.try_cover(bytes) {
                 return ResponseRead {
                     bytes,
                     ends_wait: self.with_cursors(|cursors| cursors.ends_wait(&due)),
@@ -284,12 +271,45 @@ impl Fetcher {
                 };
             }
 
-            // The first batch exceeds the allowance. Read it again once it has memory. Otherwise a
+            // A large batch exceeds the allowance. Read it again once it has memory. Otherwise a
             // slow client could hold unreserved memory indefinitely.
             self.with_cursors(CursorSet::release_batches);
             allowance.reserve(bytes).await;
             has_waited_for_memory = true;
         }
+    }
+
+    /// Reads the cursors at `due` until each has the batches that fit, and returns their size.
+    async fn read_in_rounds(
+        &self,
+        due: &[usize],
+        options: FetchOptions,
+        allowance: &mut ReadAllowance<'_>,
+        watch_bytes: Option<u64>,
+    ) -> u64 {
+        allowance.reserve_available(self.with_cursors(|cursors| cursors.expected_bytes(due)));
+
+        let mut bytes = 0;
+        for round in 0.. {
+            let limits = allowance.limits();
+            let reads =
+                self.with_cursors(|cursors| cursors.plan_round(due, limits, round, watch_bytes));
+            if reads.is_empty() {
+                break;
+            }
+            self.read_from_cores(options, reads).await;
+
+            // The replies may show that there is more than was expected.
+            bytes = self.with_cursors(|cursors| {
+                allowance.reserve_available(cursors.expected_bytes(due));
+                cursors.truncate(due, allowance.limits())
+            });
+            // Another round gains nothing if every partition was read to its end.
+            if !self.with_cursors(|cursors| cursors.ends_wait(due)) {
+                break;
+            }
+        }
+        bytes
     }
 
     /// Sends one request to each core that owns partitions of `reads`, and stores the outcomes. All

@@ -4,7 +4,7 @@ use corelog_base::GroupId;
 
 use super::shard::Shard;
 use crate::api::items::FetchItem;
-use crate::api::{FetchedPartition, RecordLocation};
+use crate::api::{FetchedPartition, Isolation, RecordLocation};
 use crate::replica::PartitionReadOptions;
 use crate::step::effects::Effects;
 use crate::step::job::{FetchJob, Job, PartitionRead};
@@ -12,7 +12,7 @@ use crate::step::message::{ReplyTo, ShardFetchRequest, ShardReply};
 use crate::step::watch::{WatchChange, WatchId};
 use crate::{Error, Result};
 
-/// The size at which the estimate of a partition's unread batches stops. No response is larger.
+/// The size at which the estimate of a partition's unread batches stops. A response is full there.
 const BACKLOG_BYTES_MAX: u64 = 8 << 20;
 
 impl Shard {
@@ -59,7 +59,9 @@ impl Shard {
         let outcomes = parts
             .into_iter()
             .zip(&request.reads)
-            .map(|(part, read)| self.with_backlog(&read.item, part.into_result()))
+            .map(|(part, read)| {
+                self.with_backlog(&read.item, request.isolation, part.into_result())
+            })
             .collect();
         effects.reply(reply_to, ShardReply::Fetch(outcomes));
     }
@@ -95,10 +97,12 @@ impl Shard {
         outcome.unwrap_or_else(|error| PartitionRead::Done(Err(error)))
     }
 
-    /// Adds to a finished read the estimated size of the batches that it has left unread.
+    /// Adds to a finished read the estimated size of the batches that it has left unread, and the
+    /// exact size of the first if that is in memory.
     pub(crate) fn with_backlog(
         &self,
         item: &FetchItem,
+        isolation: Isolation,
         outcome: Result<FetchedPartition>,
     ) -> Result<FetchedPartition> {
         let mut fetched = outcome?;
@@ -106,13 +110,18 @@ impl Shard {
             return Ok(fetched);
         }
 
-        fetched.backlog_bytes = if fetched.location == RecordLocation::Local {
-            let from = fetched.next_offset().unwrap_or(item.offset);
-            let log = &self.env.log;
-            log.estimate_bytes_from(item.group, from, BACKLOG_BYTES_MAX)
-        } else {
-            BACKLOG_BYTES_MAX
-        };
+        if fetched.location != RecordLocation::Local {
+            fetched.backlog_bytes = BACKLOG_BYTES_MAX;
+            return Ok(fetched);
+        }
+
+        let log = &self.env.log;
+        let from = fetched.next_offset().unwrap_or(item.offset);
+        fetched.backlog_bytes = log.estimate_bytes_from(item.group, from, BACKLOG_BYTES_MAX);
+        if fetched.next_batch_bytes.is_none() {
+            let unread = from..fetched.read_end(isolation);
+            fetched.next_batch_bytes = log.first_batch_bytes(item.group, unread);
+        }
         Ok(fetched)
     }
 

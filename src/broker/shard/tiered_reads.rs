@@ -79,6 +79,10 @@ impl Shard {
                     fetched.aborted = range.aborted_within(&(item.offset..next));
                 }
 
+                if batches.is_empty() {
+                    fetched.next_batch_bytes = range.batch_bytes_at(next);
+                }
+
                 fetched.batches = batches;
                 fetched.has_more = next < fetched.read_end(options.isolation);
                 fetched.location = RecordLocation::Bucket;

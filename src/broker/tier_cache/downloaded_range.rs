@@ -100,6 +100,16 @@ impl DownloadedRange {
         (batches, next)
     }
 
+    /// Returns the size of the first batch from the one with `offset` on, if the range has one.
+    pub(crate) fn batch_bytes_at(&self, offset: Offset) -> Option<u64> {
+        let one_batch = ReadLimit {
+            bytes_max: 0,
+            min_one_batch: true,
+        };
+        let (batches, _) = self.read(offset, one_batch);
+        Some(batches.first()?.len() as u64)
+    }
+
     /// Returns the aborted transactions that overlap `offsets`, by first offset. A consumer would
     /// never see the marker of an earlier one, and would skip its producer's committed records.
     pub(crate) fn aborted_within(&self, offsets: &Range<Offset>) -> Vec<AbortedTransaction> {

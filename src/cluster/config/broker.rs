@@ -225,7 +225,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "fetch.max.bytes",
         Int,
         Some("8388608"),
-        "The most that one fetch returns, in bytes, unless one batch is larger; less where memory is short.",
+        "The most that one fetch returns, in bytes, apart from one large batch; less where memory is short.",
     ),
     row(
         "follower.replication.throttled.rate",

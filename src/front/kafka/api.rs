@@ -106,11 +106,13 @@ impl ApiSpec {
 #[macro_export]
 macro_rules! handler {
     ($handler:path $(, after $first:path)?) => {
-        |call| {
+        |mut call| {
             Box::pin(async move {
                 $($first(&call).await;)?
                 let credit = call.admit().await;
-                $crate::Started::Done(match $handler(&call).await {
+                // A handler that waits for long changes the call, to release its memory.
+                let call = &mut call;
+                $crate::Started::Done(match $handler(call).await {
                     Ok(reply) => reply.holding(credit),
                     Err(malformed) => call.refuse(&malformed),
                 })

@@ -15,7 +15,7 @@ use super::quotas;
 use super::refused_batches::RefusedBatches;
 use crate::connection::{ApiId, ClientSession, Reply, RequestFrame, ResponseFrame};
 pub use crate::operation::ApiError;
-use crate::operation::{Authorizer, RequestOrigin};
+use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
 
 /// The error for a request that can't be decoded. The connection is then closed, as in Kafka.
 #[derive(Debug)]
@@ -49,6 +49,8 @@ pub struct KafkaCall {
     body_position: usize,
     /// The memory reservation for `frame`.
     frame_credit: Credit,
+    /// Whether that reservation is from the core's pool.
+    is_frame_pooled: bool,
 }
 
 impl KafkaCall {
@@ -72,6 +74,7 @@ impl KafkaCall {
             frame: frame.bytes,
             body_position: header.body_position,
             frame_credit: frame.credit,
+            is_frame_pooled: frame.is_pooled,
         }
     }
 
@@ -116,6 +119,31 @@ impl KafkaCall {
             correlation_id: self.correlation_id,
         };
         (responder, body, self.frame_credit)
+    }
+
+    /// Prepares the request for a long wait for records. `decoded` is the reservation from
+    /// [`KafkaCall::admit`].
+    pub(super) fn prepare_wait(&mut self, decoded: Credit) -> WaitLimit {
+        let frame = FrameMemory {
+            credit: &mut self.frame_credit,
+            is_pooled: self.is_frame_pooled,
+        };
+        WaitLimit::for_request(frame, decoded, &self.session.pools().streams)
+    }
+
+    /// Frees the body and the frame's reservation, before a long wait that needs only the header.
+    /// Both stay if the header is too large for the connection's own memory.
+    pub(super) fn release_body(&mut self) {
+        /// Only unknown tagged fields make a header longer, because a client id has up to 32 KiB.
+        const HEADER_BYTES_MAX: usize = 33 << 10;
+
+        if self.is_frame_pooled
+            && let Some(header) = self.frame.get(..self.body_position)
+            && header.len() <= HEADER_BYTES_MAX
+        {
+            self.frame = BytesMut::from(header);
+            self.frame_credit.shrink_to(0);
+        }
     }
 
     /// Reserves the memory that the handler needs in addition to the frame. Waits until that memory

@@ -14,7 +14,7 @@ use super::listener::request_limits;
 use super::required_acls;
 use crate::access::RequiredAcls;
 use crate::connection::{ClientSession, Reply, RequestFrame, ResponseFrame};
-use crate::operation::{Authorizer, RequestOrigin};
+use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
 
 /// The error for a request that violates the native protocol. The connection is closed.
 #[derive(Debug)]
@@ -54,6 +54,8 @@ pub(super) struct NativeCall {
     frame: BytesMut,
     /// The memory reservation for the frame.
     credit: Credit,
+    /// Whether that reservation is from the core's pool.
+    is_frame_pooled: bool,
 }
 
 impl NativeCall {
@@ -76,6 +78,7 @@ impl NativeCall {
             timing: frame.timing,
             frame: frame.bytes,
             credit: frame.credit,
+            is_frame_pooled: frame.is_pooled,
         })
     }
 
@@ -105,6 +108,16 @@ impl NativeCall {
     /// is capped at the pool's size.
     pub(super) async fn reserve_memory(&self, bytes: u64) -> Credit {
         self.session.pools().take_work(bytes).await
+    }
+
+    /// Prepares the request for a long wait for records. `decoded` is the reservation from
+    /// [`NativeCall::reserve_memory`].
+    pub(super) fn prepare_wait(&mut self, decoded: Credit) -> WaitLimit {
+        let frame = FrameMemory {
+            credit: &mut self.credit,
+            is_pooled: self.is_frame_pooled,
+        };
+        WaitLimit::for_request(frame, decoded, &self.session.pools().streams)
     }
 
     /// Splits the call into a handle for the reply, the payload, and the frame's memory

@@ -94,8 +94,10 @@ impl NativeService {
 macro_rules! whole {
     ($call:ident, $handler:path $(, $argument:ident)?) => {
         Box::pin(async move {
-            let reply = $handler(&$call $(, $argument)?).await;
-            Started::Done(reply.unwrap_or_else(|malformed| $call.refuse(&malformed)))
+            // A handler that waits for long changes the call, to release its memory.
+            let call = &mut { $call };
+            let reply = $handler(call $(, $argument)?).await;
+            Started::Done(reply.unwrap_or_else(|malformed| call.refuse(&malformed)))
         })
     };
 }

@@ -25,6 +25,7 @@ mod throttle;
 mod time_slice;
 pub mod transactions;
 mod verification;
+mod wait_limit;
 
 pub(crate) use accepted_batches::{AcceptedBatches, BatchLocation};
 pub(crate) use admin::auto_create_topics;
@@ -43,6 +44,7 @@ pub use metric_labels::{api_name, error_name};
 pub use mutations::{MutationCharge, OverQuotaPolicy, PartitionMutation};
 pub(crate) use optional_number::non_negative;
 pub(crate) use produce_errors::{FailedBatches, is_notable_error};
-pub(crate) use read::{FetchResults, FetchWaitLimit, FullFetch, count_delivered, fetch_under_acls};
+pub(crate) use read::{FetchResults, FullFetch, count_delivered, fetch_under_acls};
 pub(crate) use throttle::{ConnectionThrottle, SubscriptionPacer};
 pub use time_slice::TimeSlice;
+pub(crate) use wait_limit::{FrameMemory, WaitLimit};

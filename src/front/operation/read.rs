@@ -21,20 +21,12 @@ use futures_lite::future::or;
 
 use super::authorizer::{ACL_POLL_INTERVAL, Authorizer};
 use super::elections::{is_leader_unknown, retry_during_elections};
+use super::wait_limit::WaitLimit;
 
-/// The maximum size of the records in one response, whatever the client permits. A response is
-/// smaller if memory is short.
+/// The size of the records at which a response is full, whatever the client permits. Only one large
+/// batch may exceed it. A response is smaller if memory is short.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
-/// The largest fetch request that waits for records without holding shared memory.
-///
-/// A decoded request takes four times its length, which counts as the connection's own memory. A
-/// larger request has hundreds of partitions.
-const SMALL_REQUEST_BYTES_MAX: u64 = 16 << 10;
-/// The longest wait of a fetch request that holds shared memory while it waits.
-const LARGE_REQUEST_WAIT_MAX: Duration = Duration::from_millis(100);
-/// The longest wait of any fetch, so that a client's mistake holds no resources for hours.
-const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long a fetch that doesn't wait for new records waits for old ones from the bucket. This is
 /// the default of Kafka's `remote.fetch.max.wait.ms`.
 const DOWNLOAD_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -66,7 +58,7 @@ pub(crate) async fn fetch_under_acls(
     authorizer: &Authorizer<'_>,
     interrupted: impl Future<Output = ()>,
 ) -> Result<Option<Credit>, AclsChanged> {
-    options.bytes_max = options.bytes_max.min(RESPONSE_BYTES_MAX);
+    options.soft_bytes_max = options.soft_bytes_max.min(RESPONSE_BYTES_MAX);
     let revision = authorizer.acl_revision();
 
     // A short wait ends by itself, and needs no second timer.
@@ -141,7 +133,7 @@ impl FullFetch {
         &mut self,
         fetcher: &mut Fetcher,
         authorizer: &Authorizer<'_>,
-        wait_limit: &FetchWaitLimit,
+        wait_limit: &WaitLimit,
     ) -> FetchResults {
         self.options.wait_max = DOWNLOAD_WAIT_MAX.min(wait_limit.wait_max);
         self.options.bytes_min = 1;
@@ -227,32 +219,6 @@ impl FullFetch {
                 Ok(()) => last_allowed = Some(key.topic),
                 Err(denied) => *part = Err(denied.into_topic_error()),
             }
-        }
-    }
-}
-
-/// How long a fetch may wait for records, and the shared memory that it holds meanwhile.
-pub(crate) struct FetchWaitLimit {
-    pub(crate) wait_max: Duration,
-    /// The memory reservation of a large decoded request, which is held until the read ends.
-    _request_credit: Option<Credit>,
-}
-
-impl FetchWaitLimit {
-    /// Chooses the wait limit by the size of the request.
-    ///
-    /// A small request releases its reservation, so any number of them may wait for long. A large
-    /// request keeps memory that others need, so it waits only briefly.
-    pub(crate) fn for_request(body_bytes: u64, request_credit: Credit) -> FetchWaitLimit {
-        match body_bytes {
-            ..=SMALL_REQUEST_BYTES_MAX => FetchWaitLimit {
-                wait_max: FETCH_WAIT_MAX,
-                _request_credit: None,
-            },
-            _ => FetchWaitLimit {
-                wait_max: LARGE_REQUEST_WAIT_MAX,
-                _request_credit: Some(request_credit),
-            },
         }
     }
 }

@@ -228,7 +228,7 @@ impl QuotaAccount {
     }
 
     /// Returns the size limit of one fetch response: one second's quota, which keeps the delays
-    /// short. A larger first batch is still returned.
+    /// short. A larger batch is still returned.
     pub(crate) fn fetch_bytes_max(&self) -> u64 {
         let bytes = self.with_meter(QuotaKind::Fetch, |meter| meter.per_second as u64);
         bytes.unwrap_or(u64::MAX)

@@ -5,8 +5,10 @@ use std::ops::Range;
 use corelog_base::{GroupId, LogIndex, LogStart, Offset, TimestampMs};
 use corelog_rt::BoxFuture;
 
+use crate::codec::to_u64;
 use crate::read::group_reader::GroupReader;
 use crate::read::time_lookup::TimeLookup;
+use crate::segment::fillers::FillerPolicy;
 use crate::{BatchRead, EntryRead, Error, Log};
 
 impl Log {
@@ -49,6 +51,17 @@ impl Log {
                     .estimate_bytes_from(offset, bytes_max)
                     .min(bytes_max)
             })
+        })
+    }
+
+    /// Returns the size of the first batch that a read of `offsets` would return, if that batch is
+    /// in memory.
+    pub fn first_batch_bytes(&self, group: GroupId, offsets: Range<Offset>) -> Option<u64> {
+        self.with(|state| {
+            let group_state = state.groups.get(&group)?;
+            let mut batches = group_state.tail_batches(offsets.clone())?;
+            let first = batches.find(|batch| !FillerPolicy::Last.skips(batch, offsets.end))?;
+            Some(to_u64(first.len()))
         })
     }
 

@@ -102,6 +102,12 @@ impl<'a> SegmentCursor<'a> {
         self.window.position..self.window.position + to_u64(self.window.bytes.len())
     }
 
+    /// Returns the size of the next unit, if the window has its header.
+    pub(super) fn next_unit_bytes(&self) -> Option<u64> {
+        let framing = self.segment.map().framing;
+        Some(self.window.unit_at(framing, self.next_position)?.bytes)
+    }
+
     /// Returns the positions of the next unit, or of its header, if the window lacks some of them.
     pub(super) fn next_unbuffered_range(&self) -> Option<Range<u64>> {
         self.window

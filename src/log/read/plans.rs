@@ -24,6 +24,15 @@ pub enum BatchRead {
     Disk(ReadPlan),
 }
 
+/// The result of a read from segments.
+#[derive(Default)]
+pub struct SegmentBatches {
+    /// Complete batches, in order. Each buffer holds one or more.
+    pub batches: Vec<Bytes>,
+    /// The size of the batch before which the read has stopped, if the read has seen it.
+    pub next_batch_bytes: Option<u64>,
+}
+
 /// A read of record batches from segments. It borrows nothing, and may be dropped at any time.
 #[derive(Clone, Copy)]
 pub struct ReadPlan {
@@ -50,7 +59,7 @@ impl ReadPlan {
     /// `Corrupt`, with the range, if the bytes fail their checksum. `NoSuchGroup` if the group was
     /// removed meanwhile. `OutOfRange` if the log start has moved past `from`.
     pub async fn run(self, log: &Log) -> Result<Vec<Bytes>, Error> {
-        self.run_with_job(log, None).await
+        Ok(self.run_with_job(log, None).await?.batches)
     }
 
     /// Reads batches for a consumer, at the pace that the disk scheduler allows while producers
@@ -58,7 +67,7 @@ impl ReadPlan {
     ///
     /// # Errors
     /// As [`ReadPlan::run`].
-    pub async fn run_paced(self, log: &Log) -> Result<Vec<Bytes>, Error> {
+    pub async fn run_paced(self, log: &Log) -> Result<SegmentBatches, Error> {
         let job =
             log.scheduler
                 .begin_job(WorkKind::ColdRead, Some(self.group), Urgency::Background);
@@ -72,7 +81,7 @@ impl ReadPlan {
         self,
         log: &Log,
         job: Option<&DiskJob>,
-    ) -> Result<Vec<Bytes>, Error> {
+    ) -> Result<SegmentBatches, Error> {
         let reader = GroupReader::new(log, self.group);
         let read = reader
             .retry_if_replaced(async || self.read_segments(log, FillerPolicy::Last, job).await);
@@ -96,8 +105,8 @@ impl ReadPlan {
         log: &Log,
         fillers: FillerPolicy,
         job: Option<&DiskJob>,
-    ) -> Result<Vec<Bytes>, Error> {
-        let mut batches = Vec::new();
+    ) -> Result<SegmentBatches, Error> {
+        let mut read = SegmentBatches::default();
         let mut read_bytes = 0;
         let mut remaining = *self;
 
@@ -108,7 +117,7 @@ impl ReadPlan {
             {
                 Ok(segment_read) => segment_read,
                 // Return the valid batches before the corruption.
-                Err(_) if !batches.is_empty() => return Ok(batches),
+                Err(_) if !read.batches.is_empty() => return Ok(read),
                 Err(error) => return Err(error),
             };
             read_bytes += segment_read
@@ -116,25 +125,26 @@ impl ReadPlan {
                 .iter()
                 .map(|part| to_u64(part.len()))
                 .sum::<u64>();
-            batches.extend(segment_read.batches);
+            read.batches.extend(segment_read.batches);
+            read.next_batch_bytes = segment_read.next_batch_bytes;
 
             // A read that stopped before the segment's end has met a batch that doesn't fit. Later
             // batches must not be returned in its place.
             let Some(end) = segment_read.segment_end else {
-                return Ok(batches);
+                return Ok(read);
             };
             let is_enough = read_bytes > 0 && read_bytes >= self.early_return_bytes();
             if is_enough || end >= self.end {
-                return Ok(batches);
+                return Ok(read);
             }
 
             if end <= remaining.from {
                 // The files of the segment that had these offsets are gone.
                 let error = log.report_missing_segment(self.group, end)?;
-                return if batches.is_empty() {
+                return if read.batches.is_empty() {
                     Err(error)
                 } else {
-                    Ok(batches)
+                    Ok(read)
                 };
             }
 
@@ -143,14 +153,14 @@ impl ReadPlan {
                 bytes_max: to_u32(to_usize(
                     u64::from(self.bytes_max).saturating_sub(read_bytes),
                 )),
-                at_least_one: self.at_least_one && batches.is_empty(),
+                at_least_one: self.at_least_one && read.batches.is_empty(),
                 ..remaining
             };
             if let Some(from_memory) = log.with(|state| {
                 remaining.continue_from_memory(state, fillers.after_reading(read_bytes))
             })? {
-                batches.extend(from_memory);
-                return Ok(batches);
+                read.batches.extend(from_memory);
+                return Ok(read);
             }
         }
     }
@@ -239,6 +249,7 @@ impl ReadPlan {
         let mut batches = CollectedBatches::default();
         let mut pinned_bytes = 0;
         let mut segment_end = None;
+        let mut next_batch_bytes = None;
 
         loop {
             let remaining_bytes = bytes_max.saturating_sub(batches.total_bytes);
@@ -283,6 +294,7 @@ impl ReadPlan {
                 if crate::planted::is_enabled(crate::planted::PlantedBug::SkipsLarge) {
                     segment_end = Some(segment.map.settled.next_offset);
                 }
+                next_batch_bytes = Some(unit.bytes);
                 break;
             }
             batches.push(data, unit.next_offset);
@@ -292,6 +304,7 @@ impl ReadPlan {
                 && batches.total_bytes >= self.early_return_bytes()
                 && !segment.is_cached(next)
             {
+                next_batch_bytes = cursor.next_unit_bytes();
                 break;
             }
         }
@@ -300,6 +313,7 @@ impl ReadPlan {
         batches.copy_if_sparse(pinned_bytes);
         Ok(SegmentRead {
             batches: batches.buffers,
+            next_batch_bytes,
             segment_end,
         })
     }
@@ -355,6 +369,8 @@ impl ReadPlan {
 /// The batches that were read from one segment.
 struct SegmentRead {
     batches: Vec<Bytes>,
+    /// The size of the batch before which the read has stopped, if the read has seen it.
+    next_batch_bytes: Option<u64>,
     /// The offset at which the segment ends. `None` if the read stopped earlier.
     segment_end: Option<Offset>,
 }

@@ -83,7 +83,7 @@ impl UploadReader {
                 let read = async || Ok(self.read_window(ReadPlan { bytes_max, ..step }).await);
                 match reader.retry_if_replaced(read).await? {
                     Some(buffers) => return Ok(buffers),
-                    None => step.run_with_job(&self.log, Some(&self.job)).await?,
+                    None => step.run_with_job(&self.log, Some(&self.job)).await?.batches,
                 }
             }
         };

@@ -319,6 +319,7 @@ impl<'a> BlockRepair<'a> {
         GroupReader::new(self.log, group)
             .retry_if_replaced(async || plan.read_segments(self.log, FillerPolicy::All, None).await)
             .await
+            .map(|read| read.batches)
     }
 
     /// Fills a hole durably, in a task that goes on if the caller is dropped. See

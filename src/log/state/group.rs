@@ -464,32 +464,44 @@ impl GroupState {
         at_least_one_batch: bool,
         fillers: FillerPolicy,
     ) -> Option<Vec<Bytes>> {
-        let first = self.tail.front()?;
-        if first.entry.base_offset > from {
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        for batch in self.tail_batches(from..end)? {
+            if fillers.after_reading(bytes).skips(batch, end) {
+                continue;
+            }
+
+            bytes += to_u64(batch.len());
+            let may_exceed_limit = batches.is_empty() && at_least_one_batch;
+            if bytes > bytes_max && !may_exceed_limit {
+                break;
+            }
+            batches.push(batch.clone());
+        }
+        Some(batches)
+    }
+
+    /// Returns the batches with these offsets from memory, up to the first that is lost. Returns
+    /// None if the batch that contains the first offset is no longer in memory.
+    pub(crate) fn tail_batches(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Option<impl Iterator<Item = &Bytes>> {
+        if self.tail.front()?.entry.base_offset > offsets.start {
             return None;
         }
 
         let tail_index = self
             .tail
-            .partition_point(|tail_entry| tail_entry.entry.next_offset <= from);
-        let mut batches = Vec::new();
-        let mut bytes = 0;
-        for tail_entry in self.tail.range(tail_index..) {
-            let entry = &tail_entry.entry;
-            if entry.base_offset >= end || tail_entry.is_lost() {
-                break;
-            }
-            if is_bare(entry) || fillers.after_reading(bytes).skips(&entry.data, end) {
-                continue;
-            }
-
-            bytes += to_u64(entry.data.len());
-            let may_exceed_limit = batches.is_empty() && at_least_one_batch;
-            if bytes > bytes_max && !may_exceed_limit {
-                break;
-            }
-            batches.push(entry.data.clone());
-        }
+            .partition_point(|tail_entry| tail_entry.entry.next_offset <= offsets.start);
+        let batches = self
+            .tail
+            .range(tail_index..)
+            .take_while(move |tail_entry| {
+                tail_entry.entry.base_offset < offsets.end && !tail_entry.is_lost()
+            })
+            .filter(|tail_entry| !is_bare(&tail_entry.entry))
+            .map(|tail_entry| &tail_entry.entry.data);
         Some(batches)
     }
 

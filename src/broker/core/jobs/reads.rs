@@ -38,7 +38,7 @@ pub(super) async fn run_fetch(core: &Rc<Core>, mut job: FetchJob) {
         .map(async |(read, part)| {
             let outcome = complete_read(core, &job, &read.item, part).await;
             core.shard
-                .with(|shard| shard.with_backlog(&read.item, outcome))
+                .with(|shard| shard.with_backlog(&read.item, job.request.isolation, outcome))
         });
     let outcomes = join_limited(reads, PARTITIONS_PER_REQUEST_MAX).await;
 
@@ -114,7 +114,7 @@ async fn read_partition(
         let compacted_end = match compacted_at_read.take() {
             Some(compacted_end) => compacted_end,
             None => {
-                let batches = plan.run_paced(&core.log).await.map_err(|error| {
+                let read = plan.run_paced(&core.log).await.map_err(|error| {
                     let from = Some(item.offset);
                     core.shard
                         .with(|shard| map_read_error(shard, item.group, from, &error))
@@ -123,7 +123,8 @@ async fn read_partition(
                 // The plan may end earlier, before corrupt records. The next fetch must then get
                 // their error, and not wait as at the partition's end.
                 let read_end = fetched.read_end(isolation);
-                fetched = fetched.with_batches(batches, read_end, plan.at_least_one);
+                fetched = fetched.with_batches(read.batches, read_end, plan.at_least_one);
+                fetched.next_batch_bytes = read.next_batch_bytes;
 
                 let bytes = fetched.bytes();
                 core.shard

@@ -14,7 +14,6 @@ use corelog_broker::{
     Error, FetchOptions, FetchPart, FetchSource, FetchedPartition, Isolation, PartitionKey,
 };
 use corelog_record::{Codec, iter_batches};
-use corelog_rt::Credit;
 use corelog_wire::kafka::{
     self, AbortedTransaction, Array, ErrorCode, FetchResponse, FetchableTopicResponse,
     LeaderIdAndEpoch, PartitionData, Records,
@@ -31,7 +30,7 @@ use super::nearest_replica::{ReplicaRedirect, find_redirects, keep_tiered_reads_
 use super::produce_response::{leader_hint, leader_hint_from_error};
 use crate::connection::{KeptFetcher, Reply, SessionPosition, Started, Task};
 use crate::operation::{
-    AccessDenied, FetchResults, FetchWaitLimit, FullFetch, count_delivered, fetch_under_acls,
+    AccessDenied, FetchResults, FullFetch, WaitLimit, count_delivered, fetch_under_acls,
     non_negative,
 };
 
@@ -44,18 +43,19 @@ const FOLLOWER_FETCH_VERSION_MIN: i16 = 11;
 /// The replica id of `kafka-replica-verification`.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// Starts a Fetch request. Unlike `handler!`, it passes the memory reservation to the handler,
-/// which may release it before a long wait.
-pub(in super::super) fn start(call: KafkaCall) -> Task<Started> {
+/// Starts a Fetch request. Unlike `handler!`, it gives up the memory for decoding before the
+/// handler waits for records.
+pub(in super::super) fn start(mut call: KafkaCall) -> Task<Started> {
     Box::pin(async move {
         let credit = call.admit().await;
-        let reply = handle(&call, credit).await;
+        let wait_limit = call.prepare_wait(credit);
+        let reply = handle(&call, wait_limit).await;
         Started::Done(reply.unwrap_or_else(|malformed| call.refuse(&malformed)))
     })
 }
 
 /// Handles Fetch: updates the session, waits for records, and builds the response.
-async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, MalformedRequest> {
+async fn handle(call: &KafkaCall, wait_limit: WaitLimit) -> Result<Reply, MalformedRequest> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
     let context = &call.context;
     let rt = context.broker.runtime();
@@ -75,7 +75,6 @@ async fn handle(call: &KafkaCall, request_credit: Credit) -> Result<Reply, Malfo
         Err(error) => return Ok(session_error_reply(call, error)),
     };
 
-    let wait_limit = FetchWaitLimit::for_request(call.body().len() as u64, request_credit);
     let options = to_options(call, &request, &wait_limit);
     let mut fetch = KafkaFetch {
         call,
@@ -105,7 +104,7 @@ struct KafkaFetch<'a> {
     options: FetchOptions,
     /// The time at which the wait for records ends.
     deadline: Monotonic,
-    wait_limit: FetchWaitLimit,
+    wait_limit: WaitLimit,
     kept: KeptFetcher,
 }
 
@@ -280,16 +279,16 @@ fn session_error_reply(call: &KafkaCall, error: FetchSessionError) -> Reply {
 fn to_options(
     call: &KafkaCall,
     request: &kafka::FetchRequest<'_>,
-    wait_limit: &FetchWaitLimit,
+    wait_limit: &WaitLimit,
 ) -> FetchOptions {
     let wait_max = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-    let bytes_max = u64::try_from(request.max_bytes).unwrap_or(0);
     FetchOptions {
         source: read_source(request, call.version),
         isolation: isolation_from_wire(request.isolation_level),
         wait_max: wait_max.min(wait_limit.wait_max),
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0),
-        bytes_max: bytes_max.min(call.session.account().fetch_bytes_max()),
+        bytes_max: u64::try_from(request.max_bytes).unwrap_or(0),
+        soft_bytes_max: call.session.account().fetch_bytes_max(),
     }
 }
 

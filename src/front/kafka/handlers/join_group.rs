@@ -1,4 +1,4 @@
-//! JoinGroup. A request may wait for minutes, so its handler reserves no shared memory. The
+//! JoinGroup. A request may wait for minutes, so its handler holds no shared memory. The
 //! coordinator owns the decoded request.
 
 use bytes::Bytes;
@@ -22,7 +22,7 @@ const SKIP_ASSIGNMENT_VERSION_MIN: i16 = 9;
 
 /// Handles JoinGroup: adds a member to a classic group, and responds once the group has its next
 /// generation.
-pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
+pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = JoinGroupRequest::decode(call.version, call.body())?;
     let protocols = request
         .protocols
@@ -47,6 +47,10 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         },
     };
 
+    let group = join.group.clone();
+    let requested_member = join.member.clone();
+    call.release_body();
+
     let error_response = |error_code, member_id| JoinGroupResponse {
         error_code,
         member_id,
@@ -57,13 +61,13 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         ..Default::default()
     };
 
-    let reply = send_group_request(call, request.group_id, group_requests::Join(join)).await;
+    let reply = send_group_request(call, &group, group_requests::Join(join)).await;
     Ok(match reply {
         Ok(JoinReply::Joined(joined)) => call.reply(&build_response(&joined)),
         Ok(JoinReply::MemberIdRequired(id)) => {
             call.reply(&error_response(ErrorCode::MEMBER_ID_REQUIRED, &id))
         }
-        Err(code) => call.reply(&error_response(code, request.member_id)),
+        Err(code) => call.reply(&error_response(code, &requested_member)),
     })
 }
 

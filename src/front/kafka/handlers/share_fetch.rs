@@ -118,7 +118,10 @@ impl AcquireBudget<'_> {
 }
 
 /// Handles ShareFetch: updates the session, applies the acknowledgements, and acquires records.
-pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
+pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, MalformedRequest> {
+    let credit = call.admit().await;
+    let wait_limit = call.prepare_wait(credit);
+
     let request = ShareFetchRequest::decode(call.version, call.body())?;
     let error_response = |error_code: ErrorCode| ShareFetchResponse {
         error_code,
@@ -156,20 +159,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 
     let deadline = coordinator_deadline(&call.context);
     let settings = share_settings(call, group);
-    let mut results: Vec<(TopicIdPartition, SharePartitionResult)> = Vec::new();
-    for topic in request.topics.iter() {
-        for partition in topic.partitions.iter() {
-            let key = (topic.topic_id, partition.partition_index);
-            let batches = acknowledgements_from_wire(&partition.acknowledgement_batches);
-            if !batches.is_empty() {
-                let result = SharePartitionResult {
-                    acknowledge_error: acknowledge(call, &member, key, batches, deadline).await,
-                    ..SharePartitionResult::default()
-                };
-                results.push((key, result));
-            }
-        }
-    }
+    let mut results = acknowledge_all(call, &request, &member, deadline).await;
 
     if epoch == FINAL_EPOCH {
         close_session(call, &member).await;
@@ -181,7 +171,9 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
 
         let mut kept = call.session.fetcher().take(&call.context.broker);
         let fetcher = &mut kept.fetcher;
-        acquire_or_wait(call, fetcher, budget, request.max_wait_ms, &mut results).await;
+        let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+        let wait = wait.min(wait_limit.wait_max);
+        acquire_or_wait(call, fetcher, budget, wait, &mut results).await;
         call.session
             .fetcher()
             .keep(kept, &call.session.pools().streams);
@@ -193,6 +185,30 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .map(|r| r.len() as u64);
     let credit = call.session.pools().take_work(bytes.sum()).await;
     Ok(build_response(call, results, settings.record_lock_duration).holding(credit))
+}
+
+/// Applies the request's acknowledgements, and returns a result for each partition that has some.
+async fn acknowledge_all(
+    call: &KafkaCall,
+    request: &ShareFetchRequest<'_>,
+    member: &ShareMemberKey,
+    deadline: Monotonic,
+) -> Vec<(TopicIdPartition, SharePartitionResult)> {
+    let mut results = Vec::new();
+    for topic in request.topics.iter() {
+        for partition in topic.partitions.iter() {
+            let key = (topic.topic_id, partition.partition_index);
+            let batches = acknowledgements_from_wire(&partition.acknowledgement_batches);
+            if !batches.is_empty() {
+                let result = SharePartitionResult {
+                    acknowledge_error: acknowledge(call, member, key, batches, deadline).await,
+                    ..SharePartitionResult::default()
+                };
+                results.push((key, result));
+            }
+        }
+    }
+    results
 }
 
 /// Returns the partitions that the request adds to its session, and those that it removes.
@@ -249,7 +265,7 @@ async fn acquire_or_wait(
     call: &KafkaCall,
     fetcher: &mut Fetcher,
     mut budget: AcquireBudget<'_>,
-    max_wait_ms: i32,
+    wait: Duration,
     results: &mut Vec<(TopicIdPartition, SharePartitionResult)>,
 ) {
     // A member that only acknowledges requests 0 bytes, and gets its response at once.
@@ -258,7 +274,6 @@ async fn acquire_or_wait(
     }
 
     let rt = call.context.broker.runtime();
-    let wait = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
     let deadline = rt.now() + wait.min(WAIT_MAX);
 
     // The ACLs may change during the wait.
@@ -347,6 +362,7 @@ async fn wait_for_records(
         wait_max,
         bytes_min: 1,
         bytes_max: 1,
+        soft_bytes_max: u64::MAX,
     };
 
     let wait_end = rt.now() + wait_max;

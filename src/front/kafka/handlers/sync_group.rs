@@ -14,7 +14,7 @@ const NAMED_PROTOCOL_VERSION_MIN: i16 = 5;
 
 /// Handles SyncGroup: passes the leader's assignments to the coordinator, and returns this member's
 /// assignment.
-pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
+pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = SyncGroupRequest::decode(call.version, call.body())?;
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if call.version >= NAMED_PROTOCOL_VERSION_MIN && !has_protocol {
@@ -40,7 +40,11 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         assignments: assignments.collect(),
     };
 
-    let reply = send_group_request(call, request.group_id, group_requests::Sync(sync)).await;
+    // A member waits for the group's leader, which may take until the rebalance times out.
+    let group = sync.group.clone();
+    call.release_body();
+
+    let reply = send_group_request(call, &group, group_requests::Sync(sync)).await;
     Ok(match reply {
         Ok(synced) => call.reply(&SyncGroupResponse {
             protocol_type: Some(&synced.protocol_type),

@@ -18,7 +18,7 @@ use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{MalformedFrame, NativeCall};
 use crate::connection::Reply;
-use crate::operation::{FetchResults, FetchWaitLimit, FullFetch, broker_error_code, non_negative};
+use crate::operation::{FetchResults, FullFetch, WaitLimit, broker_error_code, non_negative};
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
 const DECODED_SIZE_FACTOR: u64 = 4;
@@ -27,10 +27,11 @@ const DECODED_SIZE_FACTOR: u64 = 4;
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
 /// Handles version 1 of Fetch, which always reads uncommitted records.
-pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+pub(in super::super) async fn handle_v1(call: &mut NativeCall) -> Result<Reply, MalformedFrame> {
     let credit = call
         .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
         .await;
+    let wait_limit = call.prepare_wait(credit);
     let view = call.view()?;
     let request = view.read::<v1::FetchRequest>()?;
 
@@ -46,9 +47,10 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
             wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
             bytes_min: u64::from(request.bytes_min.to_native()),
             bytes_max: u64::from(request.bytes_max.to_native()),
+            soft_bytes_max: call.session.account().fetch_bytes_max(),
         },
     };
-    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, credit).await;
+    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, wait_limit).await;
 
     let mut payload = FetchPayload::default();
     let parts = outcomes
@@ -60,10 +62,11 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
 }
 
 /// Handles version 2 of Fetch, which adds the isolation level.
-pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+pub(in super::super) async fn handle_v2(call: &mut NativeCall) -> Result<Reply, MalformedFrame> {
     let credit = call
         .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
         .await;
+    let wait_limit = call.prepare_wait(credit);
     let view = call.view()?;
     let request = view.read::<v2::FetchRequest>()?;
     if request.parts.len() > PARTS_MAX {
@@ -82,9 +85,10 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
             wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
             bytes_min: u64::from(request.bytes_min.to_native()),
             bytes_max: u64::from(request.bytes_max.to_native()),
+            soft_bytes_max: call.session.account().fetch_bytes_max(),
         },
     };
-    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, credit).await;
+    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, wait_limit).await;
 
     let mut payload = FetchPayload::default();
     let parts = outcomes
@@ -100,12 +104,10 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
 async fn run_fetch(
     call: &NativeCall,
     mut full_fetch: FullFetch,
-    request_credit: Credit,
+    wait_limit: WaitLimit,
 ) -> FetchResults {
-    let wait_limit = FetchWaitLimit::for_request(call.frame_bytes(), request_credit);
     let account = call.session.account();
     full_fetch.options.wait_max = full_fetch.options.wait_max.min(wait_limit.wait_max);
-    full_fetch.options.bytes_max = full_fetch.options.bytes_max.min(account.fetch_bytes_max());
     let is_immediate = full_fetch.options.is_immediate();
 
     let broker = &call.context.broker;

@@ -52,6 +52,18 @@ struct SubscribedPartition {
     request_index: u32,
     /// The partition, and the next offset to read.
     part: FetchPart,
+    turn: Turn,
+}
+
+/// A partition's place in the order of the next fetch, which follows from the last frame.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Turn {
+    /// The partition had batches, and none of them fitted.
+    First,
+    /// The partition had no batches.
+    Middle,
+    /// The frame had batches of the partition.
+    Last,
 }
 
 /// Registers a subscription, and returns the stream that pushes its batches. If a limit is reached,
@@ -162,6 +174,7 @@ fn decode_partitions(parts: &[ArchivedFetchPart]) -> Vec<SubscribedPartition> {
         .map(|(request_index, archived)| SubscribedPartition {
             request_index,
             part: decode_fetch_part(archived),
+            turn: Turn::Middle,
         })
         .collect()
 }
@@ -291,15 +304,16 @@ impl SubscriptionStream {
         let rt = self.context.broker.runtime();
         let may_send = async {
             self.slot.control.wait_for_credit().await;
-            Some(self.pacer.ready().await.min(self.request.bytes_max))
+            Some(self.pacer.ready().await)
         };
         let keepalive_due = async {
             rt.sleep(self.context.keepalive_interval).await;
             None
         };
-        let Some(bytes_max) = or(may_send, keepalive_due).await else {
+        let Some(quota_bytes) = or(may_send, keepalive_due).await else {
             return SubscriptionEvent::Keepalive;
         };
+        let bytes_max = self.request.bytes_max.min(self.slot.control.credit_bytes());
 
         let full_fetch = FullFetch {
             parts: self
@@ -314,7 +328,8 @@ impl SubscriptionStream {
                 wait_max: self.context.keepalive_interval,
                 bytes_min: 1,
                 // A fetch of 0 bytes would not wait. The first batch is returned whatever its size.
-                bytes_max: bytes_max.min(self.slot.control.credit_bytes()).max(1),
+                bytes_max: bytes_max.max(1),
+                soft_bytes_max: quota_bytes.max(1),
             },
         };
         let Some(FetchResults { outcomes, credit }) = self.fetch(&full_fetch).await else {
@@ -376,6 +391,11 @@ impl SubscriptionStream {
             };
             let (next_offset, outcome) = with_next_offset(outcome);
             let has_failed = outcome.is_err();
+            partition.turn = match &outcome {
+                Ok(_) if next_offset.is_some() => Turn::Last,
+                Ok(fetched) if fetched.has_more => Turn::First,
+                _ => Turn::Middle,
+            };
 
             if let Some(offset) = next_offset {
                 partition.part.offset = offset;
@@ -389,10 +409,9 @@ impl SubscriptionStream {
             !has_failed
         });
 
-        // Rotate the partitions. Otherwise one that is far behind would fill every frame.
-        if self.request.parts.len() > 1 {
-            self.request.parts.rotate_left(1);
-        }
+        // Otherwise a partition that is far behind would fill every frame, and a batch above the
+        // limits would wait while any earlier partition has a record.
+        self.request.parts.sort_by_key(|partition| partition.turn);
 
         self.slot.control.spend(u64::from(payload.bytes));
         self.pacer.charge(u64::from(payload.bytes));

@@ -83,23 +83,42 @@ async fn poll(node: &TestNode, id: TopicId, parts: usize, bytes_min: i32) -> (Du
     (waited, taken)
 }
 
-/// A small poll holds nothing that others need, so any number of them may wait, however much they
-/// wait for; a large one holds its request, and waits for a moment only.
+/// Any number of small polls may wait, however much they wait for. A large one moves its memory to
+/// the pool for which no request waits.
 #[test]
 fn who_waits_long_holds_no_memory_that_others_need() {
     check(|node| async move {
         let id = filled(&node, "t").await;
-        let (waited, taken) = poll(&node, id, 1, 1).await;
-        assert!(waited >= 60 * SECOND, "{waited:?}");
-        assert_eq!(taken, [0; 3]);
+        for (parts, bytes_min) in [(1, 1), (1, 1 << 20), (600, 1), (10_000, 1)] {
+            let (waited, taken) = poll(&node, id, parts, bytes_min).await;
+            assert!(waited >= 60 * SECOND, "{parts}: {waited:?}");
+            assert_eq!(taken, [0; 3], "{parts}");
+        }
+    });
+}
 
-        let (waited, taken) = poll(&node, id, 1000, 1).await;
+/// A core's pool for subscriptions has 4 MiB. It holds one such poll, and a quarter stays free.
+#[test]
+fn a_large_poll_waits_briefly_while_others_have_the_memory_for_waiting() {
+    check(|node| async move {
+        let id = filled(&node, "t").await;
+        let free_bytes = || node.kafka_listener(0).free_stream_bytes();
+        let pool_bytes = free_bytes();
+        let mut first = node.client(0).await;
+        let mut wide = request("t", id, vec![partition(3, 0); 12_000]);
+        wide.max_wait_ms = 60_000;
+        first.send(13, &wide).await;
+        node.runtime().sleep(SECOND).await;
+        assert!(free_bytes() < pool_bytes - (1 << 20));
+
+        let (waited, _) = poll(&node, id, 12_000, 1).await;
         assert!(waited < SECOND, "{waited:?}");
-        assert!(taken[1] > 64 << 10 && taken[2] == 0, "{taken:?}");
-
-        let (waited, taken) = poll(&node, id, 1, 1 << 20).await;
+        let (waited, _) = poll(&node, id, 400, 1).await;
         assert!(waited >= 60 * SECOND, "{waited:?}");
-        assert_eq!(taken, [0; 3]);
+
+        first.read_frame().await.unwrap();
+        let (waited, _) = poll(&node, id, 12_000, 1).await;
+        assert!(waited >= 60 * SECOND, "{waited:?}");
     });
 }
 

@@ -1,5 +1,7 @@
 //! Groups, through a connection.
 
+use std::time::Duration;
+
 use corelog_sim::DiskProfile;
 use corelog_wire::kafka::{
     Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
@@ -415,5 +417,40 @@ fn a_heartbeat_is_no_error_while_its_coordinator_loads() {
         let listed = ListGroupsResponse::decode(5, &body).unwrap();
         assert_eq!(listed.error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
         ready(&mut client, "g").await;
+    });
+}
+
+#[test]
+fn a_large_join_holds_no_memory_that_others_need_while_it_waits() {
+    check(|node| async move {
+        let mut first = node.client(0).await;
+        ready(&mut first, "g").await;
+        join_alone(&mut first, "g").await;
+
+        // The join waits for the first member, which never joins again.
+        let metadata = vec![0; 100_000];
+        let protocol = JoinGroupRequestProtocol {
+            name: "range",
+            metadata: &metadata,
+        };
+        let request = JoinGroupRequest {
+            group_id: "g",
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 10_000,
+            protocol_type: "consumer",
+            protocols: vec![protocol].into(),
+            ..Default::default()
+        };
+        let mut second = node.client(0).await;
+        let began = node.runtime().now();
+        second.send(3, &request).await;
+        node.runtime().sleep(Duration::from_secs(1)).await;
+        assert_eq!(node.taken_pool_bytes(), 0);
+
+        let body = second.read_response::<JoinGroupRequest>(3).await;
+        let joined = JoinGroupResponse::decode(3, &body).unwrap();
+        assert_eq!(joined.error_code, ErrorCode::NONE);
+        assert_eq!(joined.members.first().unwrap().metadata, metadata);
+        assert!(node.runtime().now().since(began) > Duration::from_secs(2));
     });
 }

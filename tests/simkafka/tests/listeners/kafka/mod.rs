@@ -13,6 +13,7 @@ mod describe;
 mod enforcement;
 mod failover;
 mod fetch;
+mod fetch_limits;
 mod fetch_wait;
 mod fetch_watches;
 mod full_disk;

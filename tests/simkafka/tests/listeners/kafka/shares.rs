@@ -1,5 +1,7 @@
 //! Share groups, through a connection.
 
+use std::time::Duration;
+
 use corelog_base::TopicId;
 use corelog_wire::kafka::{
     AcknowledgementBatch, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
@@ -363,5 +365,35 @@ fn a_fetch_for_no_bytes_or_no_records_acquires_nothing() {
 
         let given = fetch(&mut client, "m", topic, epoch + 2).await;
         assert_eq!(given, Ok((ErrorCode::NONE, vec![(0, 0, 1)])));
+    });
+}
+
+#[test]
+fn a_large_share_fetch_holds_no_memory_that_others_need_while_it_waits() {
+    check(|node| async move {
+        let topic_id = node.create_topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let epoch = begin(&mut client, topic_id).await;
+        let topic = ShareFetchTopic {
+            topic_id,
+            partitions: vec![ShareFetchPartition::default(); 10_000].into(),
+        };
+        let request = ShareFetchRequest {
+            group_id: Some("g"),
+            member_id: Some("m"),
+            share_session_epoch: epoch,
+            max_wait_ms: 5000,
+            max_records: 100,
+            topics: vec![topic].into(),
+            ..Default::default()
+        };
+
+        let began = node.runtime().now();
+        client.send(2, &request).await;
+        node.runtime().sleep(Duration::from_secs(1)).await;
+        assert_eq!(node.taken_pool_bytes(), 0);
+
+        client.read_frame().await.unwrap();
+        assert!(node.runtime().now().since(began) >= Duration::from_secs(5));
     });
 }

@@ -369,3 +369,22 @@ fn producers_get_an_id_each() {
         assert_ne!(seen[0], seen[1]);
     });
 }
+
+#[test]
+fn a_wide_fetch_waits_as_it_has_asked_and_holds_no_memory_that_others_need() {
+    check(|node| async move {
+        let id = node.create_topic("t", &[]).await;
+        let mut client = Client::connect(&node, 0).await;
+        let mut request = fetch(id.0, 0, 0);
+        request.wait_max_ms = 5000;
+        request.parts = vec![part(id.0, 0, 0); 10_000];
+
+        let began = node.runtime().now();
+        client.send(&request, Vec::new()).await;
+        node.runtime().sleep(Duration::from_secs(1)).await;
+        assert_eq!(node.taken_pool_bytes(), 0);
+
+        client.read_frame().await.unwrap();
+        assert!(node.runtime().now().since(began) >= Duration::from_secs(5));
+    });
+}

@@ -411,3 +411,61 @@ fn an_id_that_is_in_use_closes() {
         assert!(client.read_frame().await.is_none());
     });
 }
+
+/// Returns the four partitions of a topic, each with this limit.
+fn four_parts(topic: [u8; 16], bytes_max: u32) -> Vec<FetchPart> {
+    let parts = (0..4).map(|index| FetchPart {
+        bytes_max,
+        ..part(topic, index, 0)
+    });
+    parts.collect()
+}
+
+#[test]
+fn a_large_batch_behind_a_small_record_is_in_the_first_fetch_and_the_first_frame() {
+    check(|node| async move {
+        let id = node.create_topic("t", &[]).await;
+        let mut client = Client::connect(&node, 0).await;
+        let large = "x".repeat(200_000);
+        client.produce(id.0, 0, &batch(&["small"])).await;
+        client.produce(id.0, 3, &batch(&["v"; 2000])).await;
+        client.produce(id.0, 3, &batch(&[&large])).await;
+        let mut parts = four_parts(id.0, 1 << 20);
+        parts[3].offset = 2000;
+
+        let request = FetchRequest {
+            bytes_max: 201_000,
+            parts: parts.clone(),
+            ..fetch(id.0, 0, 0)
+        };
+        // The second fetch starts from the estimates of the first.
+        for _ in 0..2 {
+            assert!(client.call(&request).await.payload().len() > 200_100);
+        }
+
+        client.send(&subscribe(201_000, parts), Vec::new()).await;
+        let frame = client.read_frame().await.unwrap();
+        assert!(told(&frame) == [one(0, 0, "small"), one(3, 2000, &large)].concat());
+    });
+}
+
+#[test]
+fn a_batch_above_the_limits_is_first_in_the_next_frame() {
+    check(|node| async move {
+        let id = node.create_topic("t", &[]).await;
+        let mut client = Client::connect(&node, 0).await;
+        for turn in 0..30 {
+            client.produce(id.0, turn % 3, &batch(&["v"])).await;
+        }
+        client.produce(id.0, 3, &batch(&["v"; 100])).await;
+
+        let request = subscribe(u64::MAX, four_parts(id.0, 100));
+        client.send(&request, Vec::new()).await;
+
+        for expected in [&[0, 1, 2][..], &[3, 0, 1, 2]] {
+            let frame = client.read_frame().await.unwrap();
+            let served: Vec<u32> = told(&frame).iter().map(|told| told.0).collect();
+            assert_eq!(served, expected);
+        }
+    });
+}

@@ -63,7 +63,7 @@ pub(super) async fn fetch(node: &Node, partition: u64, mut from: Offset) -> Opti
         return None;
     };
 
-    for part in plan.run_paced(log).await.unwrap() {
+    for part in plan.run_paced(log).await.unwrap().batches {
         (node.consumed_bytes).with(|bytes| *bytes += part.len() as u64);
         for (header, _) in iter_batches(&part).map(Result::unwrap) {
             assert_eq!(header.base_offset, from);

@@ -1,0 +1,72 @@
+//! The memory of a request that waits for records.
+//!
+//! Such a request waits for as long as its client likes. So it must hold nothing meanwhile that
+//! another request can wait for.
+
+use std::time::Duration;
+
+use corelog_rt::{Credit, Credits};
+
+/// The memory for a decoded request that counts as its connection's own. It is enough for several
+/// hundred partitions.
+const PRIVATE_DECODED_BYTES_MAX: u64 = 64 << 10;
+/// The longest wait of any request, so that a client's mistake holds no resources for hours.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+/// The longest wait of a request that holds memory for which others may wait.
+const SHORT_WAIT_MAX: Duration = Duration::from_millis(100);
+/// Waiting requests leave this fraction of their pool free. They still work without that memory,
+/// but a subscription is refused.
+const FREE_POOL_DIVISOR: u64 = 4;
+
+/// The reservation for a request's frame.
+pub(crate) struct FrameMemory<'a> {
+    pub(crate) credit: &'a mut Credit,
+    /// Whether the credit is from the core's pool, and not the connection's own.
+    pub(crate) is_pooled: bool,
+}
+
+/// How long a request may wait for records, and the memory that it holds meanwhile.
+pub(crate) struct WaitLimit {
+    pub(crate) wait_max: Duration,
+    _credit: Option<Credit>,
+}
+
+impl WaitLimit {
+    /// Moves the reservations of a request's frame and of its decoded form to `pool`, for which no
+    /// request waits. If `pool` is short, the request keeps them, and waits only briefly.
+    pub(crate) fn for_request(frame: FrameMemory<'_>, decoded: Credit, pool: &Credits) -> Self {
+        let mut bytes = decoded.amount().saturating_sub(PRIVATE_DECODED_BYTES_MAX);
+        if frame.is_pooled {
+            bytes += frame.credit.amount();
+        }
+        if bytes == 0 {
+            return Self {
+                wait_max: WAIT_MAX,
+                _credit: None,
+            };
+        }
+
+        let Some(credit) = try_take_spare(pool, bytes) else {
+            return Self {
+                wait_max: SHORT_WAIT_MAX,
+                _credit: Some(decoded),
+            };
+        };
+        if frame.is_pooled {
+            frame.credit.shrink_to(0);
+        }
+        Self {
+            wait_max: WAIT_MAX,
+            _credit: Some(credit),
+        }
+    }
+}
+
+/// Takes `bytes` from a core's pool or a share of it, unless too little of the pool would be left.
+fn try_take_spare(pool: &Credits, bytes: u64) -> Option<Credit> {
+    let core_pool = pool.parent().unwrap_or_else(|| pool.clone());
+    if core_pool.free() < bytes + core_pool.total() / FREE_POOL_DIVISOR {
+        return None;
+    }
+    pool.try_take(bytes)
+}
