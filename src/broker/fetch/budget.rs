@@ -7,7 +7,7 @@
 //! not what a response has.
 
 /// The most rounds for a response that has records. Each delays the response by a read.
-const ROUNDS_MAX: u32 = 8;
+const ROUNDS_MAX: u32 = 10;
 /// A round without estimates grants this fraction of the response to a partition whose next batch
 /// has an unknown size. That bounds the reads from disk that may find nothing that fits.
 const PROBE_DIVISOR: u64 = 64;
@@ -254,11 +254,10 @@ impl Demand {
     fn with_margin(&self, assumed_bytes: u64) -> u64 {
         // An estimate that is one byte short would cost another round.
         let padded_bytes = assumed_bytes.saturating_add(assumed_bytes / 4);
-        // A grant that was too small is at least doubled, so that the rounds end soon.
-        let doubled_bytes = self
-            .previous
-            .map_or(0, |previous| previous.grant.bytes.saturating_mul(2));
-        padded_bytes.max(doubled_bytes)
+        // A partition gets twice what has proved too little, so that the rounds end soon.
+        let granted_bytes = self.previous.map_or(0, |previous| previous.grant.bytes);
+        let proven_bytes = granted_bytes.max(self.known_bytes().unwrap_or(0));
+        padded_bytes.max(proven_bytes.saturating_mul(2))
     }
 }
 
