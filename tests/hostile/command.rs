@@ -46,6 +46,12 @@ enum ScenarioName {
     Hoarders,
     /// Consumers that hardly read their responses.
     SlowReaders,
+    /// Producers that send large requests slowly, or stall in them.
+    SlowSenders,
+    /// Clients that read fetches, subscriptions and metadata slowly, or stall in them.
+    SlowConsumers,
+    /// Members of groups that close right after their last requests.
+    EarlyClosers,
     /// Batches that decompress to a huge size.
     Bombs,
     /// Mutated requests.
@@ -66,6 +72,9 @@ impl ScenarioName {
             Self::Lengths => scenarios::lengths(plan).await,
             Self::Hoarders => scenarios::hoarders(plan).await,
             Self::SlowReaders => scenarios::slow_readers(plan).await,
+            Self::SlowSenders => scenarios::slow_senders(plan).await,
+            Self::SlowConsumers => scenarios::slow_consumers(plan).await,
+            Self::EarlyClosers => scenarios::early_closers(plan).await,
             Self::Bombs => scenarios::bombs(plan).await,
             Self::Fuzz => scenarios::fuzz(plan).await,
             Self::Partitions => scenarios::partitions(plan).await,

@@ -10,8 +10,10 @@
 //!
 //! The healthy client produces a record, fetches it and requests metadata every 2 ms.
 
+mod clients;
 mod healthy;
 mod http;
+mod loopback;
 mod plan;
 mod process;
 mod report;

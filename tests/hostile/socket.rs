@@ -74,9 +74,16 @@ impl RawConnection {
     /// # Errors
     /// If the connection or the handshake fails.
     pub async fn connect_with_tiny_buffer(port: u16) -> io::Result<Self> {
+        Self::connect_with_buffer(port, 2048).await
+    }
+
+    /// Connects with a receive buffer of this size, which the kernel doesn't let grow.
+    pub(crate) async fn connect_with_buffer(port: u16, buffer_bytes: u32) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
-        socket.set_recv_buffer_size(2048)?;
-        Self::handshake_if_tls(socket.connect(loopback_address(port)).await?, port).await
+        socket.set_recv_buffer_size(buffer_bytes)?;
+        let stream = socket.connect(loopback_address(port)).await?;
+        stream.set_nodelay(true)?;
+        Self::handshake_if_tls(stream, port).await
     }
 
     /// Writes and flushes all bytes.

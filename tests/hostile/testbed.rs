@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use corelog_base::TopicId;
 use corelog_faults::{BrokerProcess, BrokerSetup, pause, remove_dir_if_exists};
 use corelog_wire::kafka::{CreateTopicsResponse, ErrorCode};
 
@@ -62,13 +63,13 @@ pub(crate) fn prepare_broker(
     })
 }
 
-/// Creates a topic with a single replica on the local broker at `port`.
+/// Creates a topic with a single replica on the local broker at `port`, and returns its id.
 pub(crate) async fn create_topic(
     port: u16,
     name: &str,
     partitions: i32,
     configs: &[(&str, &str)],
-) -> Result<(), String> {
+) -> Result<TopicId, String> {
     let failed = |e: std::io::Error| format!("create {name}: {e}");
     let mut socket = RawConnection::connect(port).await.map_err(failed)?;
     let request = create_topic_request(name, partitions, configs);
@@ -79,8 +80,12 @@ pub(crate) async fn create_topic(
 
     let response = CreateTopicsResponse::decode(CREATE_TOPICS_VERSION, &body);
     let response = response.map_err(|e| format!("create {name}: {e}"))?;
-    match response.topics.first().map(|topic| topic.error_code) {
-        Some(ErrorCode::NONE) => Ok(()),
+    match response
+        .topics
+        .first()
+        .map(|topic| (topic.error_code, topic.topic_id))
+    {
+        Some((ErrorCode::NONE, id)) => Ok(id),
         other => Err(format!("create {name}: {other:?}")),
     }
 }
@@ -197,16 +202,22 @@ impl Testbed {
         }
     }
 
+    /// Returns a limit on latency. If other programs take most of the CPU time, it exceeds
+    /// `latency_max` in proportion.
+    pub(crate) fn scale_for_load(&self, latency_max: Duration) -> Duration {
+        let (ran, waited) = self.process().scheduler_times().unwrap_or_default();
+        if waited > ran {
+            latency_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001))
+        } else {
+            latency_max
+        }
+    }
+
     /// Checks that no request of the healthy client since the last call has failed or exceeded
     /// `latency_max`, and returns the measurements. If other programs take most of the CPU time,
     /// the limit grows in proportion.
     pub(crate) fn check_latency(&mut self, latency_max: Duration) -> ClientStats {
-        let (ran, waited) = self.process().scheduler_times().unwrap_or_default();
-        let latency_max = if waited > ran {
-            latency_max.mul_f64(1.0 + waited.as_secs_f64() / ran.as_secs_f64().max(0.001))
-        } else {
-            latency_max
-        };
+        let latency_max = self.scale_for_load(latency_max);
 
         let stats = self.healthy.take_stats();
         let report = &mut self.report;

@@ -9,6 +9,7 @@ mod lengths;
 mod limits;
 mod native;
 mod partitions;
+mod slow_clients;
 mod slow_loris;
 mod slow_readers;
 
@@ -20,5 +21,6 @@ pub use hoarders::hoarders;
 pub use lengths::lengths;
 pub use limits::limits;
 pub use partitions::partitions;
+pub use slow_clients::{early_closers, slow_consumers, slow_senders};
 pub use slow_loris::slow_loris;
 pub use slow_readers::slow_readers;

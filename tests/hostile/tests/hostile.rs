@@ -96,3 +96,39 @@ fn forged_lengths_within_tls_take_no_memory() {
 fn slow_consumers_within_tls_hold_up_nobody() {
     check("tls-slow-readers", scenarios::slow_readers);
 }
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn slow_senders_make_no_fast_client_wait() {
+    check("slow-senders", scenarios::slow_senders);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn slow_senders_within_tls_make_no_fast_client_wait() {
+    check("tls-slow-senders", scenarios::slow_senders);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn slow_consumers_make_no_fast_client_wait() {
+    check("slow-consumers", scenarios::slow_consumers);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn slow_consumers_within_tls_make_no_fast_client_wait() {
+    check("tls-slow-consumers", scenarios::slow_consumers);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn last_requests_take_effect() {
+    check("early-closers", scenarios::early_closers);
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn last_requests_within_tls_take_effect() {
+    check("tls-early-closers", scenarios::early_closers);
+}

@@ -2,8 +2,11 @@
 
 mod allocations;
 mod broker;
+#[path = "../../../hostile/clients/mod.rs"]
+mod clients;
 mod fixtures;
 mod kafka;
 mod meter;
 mod native;
 mod scaling;
+mod slow_clients;
