@@ -295,26 +295,75 @@ struct CreditWaiter {
     waker: Waker,
 }
 
+/// The order in which a [`Credits`] budget serves its waiting tasks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WaiterOrder {
+    Arrival,
+    /// See [`Credits::smallest_first`].
+    SmallestFirst {
+        headroom_max: u64,
+    },
+}
+
 /// The balance of a [`Credits`] budget, and its waiting tasks.
 struct CreditsState {
     free: u64,
     total: u64,
-    /// The waiting tasks in order of arrival. Bounded by the tasks of the core.
+    order: WaiterOrder,
+    /// The waiting tasks in the order in which they are served. Bounded by the tasks of the core.
     waiters: VecDeque<CreditWaiter>,
     last_waiter_id: u64,
     /// The budget of which this one is a share.
     parent: Option<Credits>,
 }
 
-/// A budget in any unit, like a semaphore for one core. Waiters are served in order of arrival.
+impl CreditsState {
+    /// Returns the credits that must stay free when `amount` is taken.
+    fn headroom(&self, amount: u64) -> u64 {
+        match self.order {
+            WaiterOrder::Arrival => 0,
+            WaiterOrder::SmallestFirst { headroom_max } => amount.min(headroom_max),
+        }
+    }
+
+    /// Whether enough is free for `amount` and its headroom.
+    fn has_free(&self, amount: u64) -> bool {
+        self.free >= amount.saturating_add(self.headroom(amount))
+    }
+
+    /// Returns the index in `waiters` at which a new task would wait for `amount`.
+    fn queue_index_for(&self, amount: u64) -> usize {
+        match self.order {
+            WaiterOrder::Arrival => self.waiters.len(),
+            WaiterOrder::SmallestFirst { .. } => self
+                .waiters
+                .partition_point(|waiter| waiter.amount <= amount),
+        }
+    }
+}
+
+/// A budget in any unit, like a semaphore for one core. Waiters are served in order of arrival,
+/// unless the budget is [`Credits::smallest_first`].
 #[derive(Clone)]
 pub struct Credits(Shared<CreditsState>);
 
 impl Credits {
     pub fn new(total: u64) -> Self {
+        Self::with_order(total, WaiterOrder::Arrival)
+    }
+
+    /// Creates a budget in which large amounts don't delay small ones. The smallest waiter is
+    /// served first, so a large one can starve. Each taker leaves as much free as it takes, or
+    /// `headroom_max` if that is less.
+    pub fn smallest_first(total: u64, headroom_max: u64) -> Self {
+        Self::with_order(total, WaiterOrder::SmallestFirst { headroom_max })
+    }
+
+    fn with_order(total: u64, order: WaiterOrder) -> Self {
         Self(Shared::new(CreditsState {
             free: total,
             total,
+            order,
             waiters: VecDeque::new(),
             last_waiter_id: 0,
             parent: None,
@@ -329,7 +378,8 @@ impl Credits {
     #[must_use]
     pub fn share(&self, total: u64) -> Self {
         assert!(self.parent().is_none());
-        let share = Self::new(total.min(self.total()));
+        let order = self.0.with(|state| state.order);
+        let share = Self::with_order(total.min(self.total()), order);
         share.0.with(|state| state.parent = Some(self.clone()));
         share
     }
@@ -354,19 +404,33 @@ impl Credits {
         self.0.with(|state| !state.waiters.is_empty())
     }
 
-    /// Takes `amount` without waiting. Returns `None` if less is free, or if another task is
-    /// waiting.
+    /// Returns the sum of the amounts for which tasks wait.
+    pub fn awaited(&self) -> u64 {
+        self.0
+            .with(|state| state.waiters.iter().map(|waiter| waiter.amount).sum())
+    }
+
+    /// Whether `amount` can be taken once all credits are free.
+    pub fn can_ever_take(&self, amount: u64) -> bool {
+        self.0
+            .with(|state| amount.saturating_add(state.headroom(amount)) <= state.total)
+    }
+
+    /// Takes `amount` without waiting. Returns `None` if less is free, or if a waiting task comes
+    /// first.
     pub fn try_take(&self, amount: u64) -> Option<Credit> {
         self.try_reserve(amount).then(|| Credit {
             budget: self.clone(),
             amount,
+            linked: None,
         })
     }
 
-    /// Subtracts `amount` from this budget and its parent, if both have it free and have no waiter.
+    /// Subtracts `amount` from this budget and its parent, if both have it free and no waiter comes
+    /// first.
     fn try_reserve(&self, amount: u64) -> bool {
         self.0.with(|state| {
-            let fits = state.waiters.is_empty() && state.free >= amount;
+            let fits = state.queue_index_for(amount) == 0 && state.has_free(amount);
             let taken = fits && state.parent.iter().all(|parent| parent.try_reserve(amount));
             if taken {
                 state.free -= amount;
@@ -375,12 +439,12 @@ impl Credits {
         })
     }
 
-    /// Takes `amount`, and waits for it in order of arrival if necessary. Cancel-safe.
+    /// Takes `amount`, and waits for its turn if necessary. Cancel-safe.
     ///
     /// # Panics
-    /// If `amount` exceeds the total: it would wait for ever.
+    /// If `amount` [can never be taken](Self::can_ever_take): it would wait for ever.
     pub async fn take(&self, amount: u64) -> Credit {
-        assert!(amount <= self.total());
+        assert!(self.can_ever_take(amount));
         if let Some(credit) = self.try_take(amount) {
             return credit;
         }
@@ -396,6 +460,7 @@ impl Credits {
         Credit {
             budget: self.clone(),
             amount,
+            linked: None,
         }
     }
 
@@ -418,11 +483,9 @@ impl Credits {
                     .waiters
                     .iter()
                     .position(|waiter| waiter.id == ticket.id);
-                // Only the first waiter may take credits, or a new task if none is waiting.
-                if queue_index.is_none_or(|index| index == 0)
-                    && (queue_index.is_some() || state.waiters.is_empty())
-                    && state.free >= amount
-                {
+                // Only the first waiter may take credits, or a new task that would be the first.
+                let place = queue_index.unwrap_or_else(|| state.queue_index_for(amount));
+                if place == 0 && state.has_free(amount) {
                     state.free -= amount;
                     return Poll::Ready(());
                 }
@@ -431,11 +494,14 @@ impl Credits {
                     Some(queue_index) => {
                         old_waker = Some(replace(&mut state.waiters[queue_index].waker, waker))
                     }
-                    None => state.waiters.push_back(CreditWaiter {
-                        amount,
-                        id: ticket.id,
-                        waker,
-                    }),
+                    None => state.waiters.insert(
+                        place,
+                        CreditWaiter {
+                            amount,
+                            id: ticket.id,
+                            waker,
+                        },
+                    ),
                 }
                 Poll::Pending
             })
@@ -466,7 +532,7 @@ impl Credits {
             state
                 .waiters
                 .front()
-                .filter(|waiter| waiter.amount <= state.free)
+                .filter(|waiter| state.has_free(waiter.amount))
                 .map(|waiter| waiter.waker.clone())
         });
         if let Some(waker) = waker {
@@ -512,9 +578,23 @@ impl Drop for WaiterGuard {
 pub struct Credit {
     budget: Credits,
     amount: u64,
+    /// A credit for the same thing from another budget.
+    linked: Option<Box<Credit>>,
 }
 
 impl Credit {
+    /// Attaches a credit for the same thing from another budget. Both then shrink and are returned
+    /// together.
+    ///
+    /// # Panics
+    /// If this credit has one attached already.
+    #[must_use]
+    pub fn linked_with(mut self, other: Credit) -> Credit {
+        assert!(self.linked.is_none());
+        self.linked = Some(Box::new(other));
+        self
+    }
+
     pub fn amount(&self) -> u64 {
         self.amount
     }
@@ -525,6 +605,9 @@ impl Credit {
             let surplus = self.amount - amount;
             self.amount = amount;
             self.budget.release_with_parent(surplus);
+        }
+        if let Some(linked) = &mut self.linked {
+            linked.shrink_to(amount);
         }
     }
 }

@@ -47,6 +47,37 @@ fn credits_are_first_in_first_out_and_survive_cancellation() {
 }
 
 #[test]
+fn small_amounts_pass_large_ones_in_a_budget_that_is_smallest_first() {
+    let budget = Credits::smallest_first(80, 10);
+    assert!(budget.can_ever_take(70) && !budget.can_ever_take(71));
+
+    let first = budget.try_take(40).unwrap();
+    let mut large = Box::pin(budget.take(40));
+    assert!(block_on(poll_once(&mut large)).is_none(), "no headroom");
+    let small = budget.try_take(30).unwrap();
+    let mut medium = Box::pin(budget.take(35));
+    assert!(block_on(poll_once(&mut medium)).is_none());
+    assert_eq!(budget.awaited(), 75);
+
+    drop(first);
+    assert!(block_on(poll_once(&mut large)).is_none());
+    drop((block_on(medium), small));
+    assert_eq!(block_on(large).amount(), 40);
+}
+
+#[test]
+fn linked_credits_shrink_and_return_together() {
+    let budgets = [Credits::new(10), Credits::new(10)];
+    let [first, second] = budgets.each_ref().map(|budget| budget.try_take(8).unwrap());
+
+    let mut linked = first.linked_with(second);
+    linked.shrink_to(3);
+    assert_eq!(budgets.each_ref().map(Credits::free), [7, 7]);
+    drop(linked);
+    assert_eq!(budgets.each_ref().map(Credits::free), [10, 10]);
+}
+
+#[test]
 fn a_value_that_nobody_takes_is_dropped_outside_the_borrow() {
     /// A value that accesses its own channel when it is dropped.
     struct Reentrant(Option<Sender<Reentrant>>, Rc<Cell<bool>>);

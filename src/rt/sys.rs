@@ -402,6 +402,27 @@ pub(crate) fn shutdown(socket: &impl AsRawFd) {
     unsafe { libc::shutdown(socket.as_raw_fd(), libc::SHUT_RDWR) };
 }
 
+/// Returns how many bytes the peer of a TCP socket has acknowledged, or `None` if the kernel does
+/// not report that.
+pub(crate) fn acknowledged_bytes(socket: &impl AsRawFd) -> Option<u64> {
+    // SAFETY: all zeros is a valid tcp_info.
+    let mut info: libc::tcp_info = unsafe { zeroed() };
+    let mut info_bytes = size_of::<libc::tcp_info>() as libc::socklen_t;
+    // SAFETY: both pointers are to live values, and the length is that of `info`.
+    let result = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            (&raw mut info).cast(),
+            &raw mut info_bytes,
+        )
+    };
+
+    // A kernel without this counter leaves it at 0.
+    (result == 0 && info.tcpi_bytes_acked > 0).then_some(info.tcpi_bytes_acked)
+}
+
 /// Sends as much of `slices` as the socket accepts without blocking. Fails with `WouldBlock` if
 /// that is nothing.
 pub(crate) fn try_send(socket: &impl AsRawFd, slices: &[IoSlice<'_>]) -> io::Result<usize> {

@@ -55,6 +55,12 @@ pub trait Stream: Clone + 'static {
     fn recv(&self, buf: BytesMut) -> impl Future<Output = (io::Result<usize>, BytesMut)> + 'static;
     /// Sends all parts in order with vectored writes, without copying them.
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static;
+    /// Returns how many sent bytes the peer's kernel has acknowledged, counted from any fixed
+    /// start. Unlike a `send`, it shows slow progress behind a large send buffer. `None` if the
+    /// socket can't tell.
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        None
+    }
     /// Shuts down both directions: a pending `recv` ends. Idempotent.
     fn close(&self);
 }

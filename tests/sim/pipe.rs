@@ -46,6 +46,8 @@ pub(crate) struct Pipe {
     retransmit_delay: Option<Duration>,
     /// The bytes that were delivered while the reverse link was cut.
     unacknowledged_bytes: usize,
+    /// The bytes that have reached the receiver so far.
+    delivered_bytes: u64,
     /// When the last chunk has left the sender, given the bandwidth of the link.
     last_departure: Monotonic,
     /// When the last chunk is due at the receiver.
@@ -233,6 +235,11 @@ impl TcpEndpoint {
         accepted.map_ok(|count| self.schedule_arrival(count))
     }
 
+    /// Returns how many of the bytes that this end has sent have reached the peer.
+    pub(crate) fn delivered_bytes(&self) -> u64 {
+        self.outgoing.with(|pipe| pipe.delivered_bytes)
+    }
+
     /// Returns this end with its two directions swapped, to act on the peer's outgoing pipe.
     fn reversed(&self) -> Self {
         Self {
@@ -323,6 +330,7 @@ impl TcpEndpoint {
             match pipe.in_flight.pop_front() {
                 Some(Some(chunk)) => {
                     pipe.in_flight_bytes -= chunk.len();
+                    pipe.delivered_bytes += chunk.len() as u64;
                     pipe.receive_buffer.extend_from_slice(&chunk);
                 }
                 Some(None) => pipe.fin_received = true,

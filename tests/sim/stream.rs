@@ -111,6 +111,10 @@ impl Stream for SimStream {
         }
     }
 
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        Some(self.0.endpoint.delivered_bytes())
+    }
+
     fn close(&self) {
         self.0.endpoint.close();
     }

@@ -79,6 +79,7 @@ macro_rules! conformance_tests {
             a_peer_that_closes_ends_the_stream
             close_ends_what_is_pending
             a_slow_reader_gets_every_part
+            acknowledged_bytes_follow_what_the_peer_has_received
             a_refused_connection_is_an_error
             many_connections_at_once
             cores_share_a_port

@@ -46,6 +46,19 @@ pub(crate) fn bytes_come_back_in_order<H: Harness>(harness: &H) {
     });
 }
 
+pub(crate) fn acknowledged_bytes_follow_what_the_peer_has_received<H: Harness>(harness: &H) {
+    harness.run(1, |rt| async move {
+        let (client, server) = connected_pair(&rt).await;
+        let before = server.acknowledged_bytes().unwrap_or(0);
+
+        with_timeout(&rt, server.send(vec![seeded_bytes(1, 5000)]))
+            .await
+            .unwrap();
+        with_timeout(&rt, receive(&client, 5000)).await;
+        wait_until(&rt, || server.acknowledged_bytes() == Some(before + 5000)).await;
+    });
+}
+
 pub(crate) fn a_receive_appends<H: Harness>(harness: &H) {
     harness.run(1, |rt| async move {
         let (client, server) = connected_pair(&rt).await;

@@ -135,6 +135,10 @@ impl Stream for EpollStream {
         async move { poll_fn(|cx| connection.poll_send(&mut parts, cx)).await }
     }
 
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        sys::acknowledged_bytes(self.0.source.socket())
+    }
+
     fn close(&self) {
         sys::shutdown(self.0.source.socket());
     }

@@ -129,6 +129,10 @@ impl Stream for GlommioStream {
         async move { poll_fn(|cx| this.poll_send(&mut parts, cx)).await }
     }
 
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        sys::acknowledged_bytes(&*self.socket.borrow())
+    }
+
     fn close(&self) {
         sys::shutdown(&*self.socket.borrow());
     }

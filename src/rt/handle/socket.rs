@@ -71,6 +71,10 @@ impl Stream for TcpStream {
         inline_on_ring!(&self.0, Stream::send(parts))
     }
 
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        self.as_dyn().acknowledged_bytes()
+    }
+
     fn close(&self) {
         self.as_dyn().close();
     }
@@ -98,6 +102,7 @@ trait DynStream: Any {
     fn peer_addr(&self) -> SocketAddr;
     fn recv(&self, buf: BytesMut) -> Boxed<(io::Result<usize>, BytesMut)>;
     fn send(&self, parts: Vec<Bytes>) -> Boxed<io::Result<()>>;
+    fn acknowledged_bytes(&self) -> Option<u64>;
     fn close(&self);
 }
 
@@ -112,6 +117,10 @@ impl<S: Stream> DynStream for S {
 
     fn send(&self, parts: Vec<Bytes>) -> Boxed<io::Result<()>> {
         Box::pin(Stream::send(self, parts))
+    }
+
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        Stream::acknowledged_bytes(self)
     }
 
     fn close(&self) {

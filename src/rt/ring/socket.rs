@@ -86,6 +86,10 @@ impl Stream for RingStream {
         async move { ops::send(socket.core.reactor(), &socket.fd, parts).await }
     }
 
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        sys::acknowledged_bytes(&*self.0.fd)
+    }
+
     fn close(&self) {
         sys::shutdown(&*self.0.fd);
     }
