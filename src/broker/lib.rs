@@ -71,6 +71,7 @@ pub use core::{
     MeshEndpoint, NoPeers, OpenedBroker, TierSetup, TierThrottles, build_mesh,
 };
 pub use error::{Error, MirrorRefusal, Result};
+pub use fetch::{RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX};
 pub use handle::{
     Broker, BrokerStats, Fetcher, LEADER_WAIT_MAX, ReplicaOffsets, SubmittedMirror,
     SubmittedProduce,

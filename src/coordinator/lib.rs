@@ -27,6 +27,7 @@ pub mod shares;
 mod testing;
 pub mod transactions;
 
+pub use api::connection::ClientConnection;
 pub use api::producer::ProducerIdAndEpoch;
 pub use api::{group_requests, txn_requests};
 pub use coordinator::{

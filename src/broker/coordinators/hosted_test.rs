@@ -19,6 +19,7 @@ fn offset_commit_request() -> CoordinatorRequest {
     };
 
     CoordinatorRequest::Group(groups::GroupRequest::Commit(OffsetCommitParams {
+        connection: None,
         group: "group".into(),
         membership: MemberIdentity {
             generation: -1,

@@ -1,13 +1,11 @@
 //! The memory for the records of one response.
 
-use corelog_rt::{Credit, Credits};
+use corelog_rt::Credit;
 
 use super::budget::ResponseLimits;
+use super::{RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX};
 use crate::api::FetchOptions;
 
-/// The size of the records that any response may carry without a reservation from the shared pool.
-/// They count as the connection's own memory.
-const UNRESERVED_BYTES_MAX: u64 = 64 << 10;
 /// The space for the records that arrive while a response waits for memory. Without it, they would
 /// displace the batch for which the response has waited.
 const ARRIVING_BYTES_MAX: u64 = 64 << 10;
@@ -16,7 +14,7 @@ const ARRIVING_BYTES_MAX: u64 = 64 << 10;
 pub(crate) struct ReadAllowance<'a> {
     /// The pool for records that were read and are not sent yet. `None` for a reader that bounds
     /// its memory itself.
-    pool: Option<&'a Credits>,
+    pool: Option<&'a dyn RecordMemory>,
     /// The limit that only the response's first batch may exceed.
     bytes_max: u64,
     /// The size up to which the response is filled if there is enough memory.
@@ -29,12 +27,12 @@ pub(crate) struct ReadAllowance<'a> {
 
 impl<'a> ReadAllowance<'a> {
     /// Creates an allowance without a reservation.
-    pub(crate) fn new(pool: Option<&'a Credits>, options: FetchOptions) -> Self {
+    pub(crate) fn new(pool: Option<&'a dyn RecordMemory>, options: FetchOptions) -> Self {
         Self {
             pool,
             bytes_max: options.bytes_max,
             wanted_bytes: options.full_bytes(),
-            available_bytes: pool.map_or(u64::MAX, |_| UNRESERVED_BYTES_MAX),
+            available_bytes: pool.map_or(u64::MAX, |_| UNRESERVED_RESPONSE_BYTES_MAX),
             credit: None,
         }
     }
@@ -53,13 +51,13 @@ impl<'a> ReadAllowance<'a> {
         let Some(pool) = self.pool else {
             return;
         };
-        if expected_bytes <= UNRESERVED_BYTES_MAX / 2 {
+        if expected_bytes <= UNRESERVED_RESPONSE_BYTES_MAX / 2 {
             return;
         }
 
         let mut bytes = self.wanted_bytes;
-        while self.credit.is_none() && bytes > UNRESERVED_BYTES_MAX {
-            self.credit = pool.try_take(bytes);
+        while self.credit.is_none() && bytes > UNRESERVED_RESPONSE_BYTES_MAX {
+            self.credit = pool.try_reserve_spare(bytes);
             if self.credit.is_some() {
                 self.available_bytes = bytes;
             }
@@ -74,7 +72,7 @@ impl<'a> ReadAllowance<'a> {
             && bytes > self.available_bytes
         {
             self.credit = None;
-            self.credit = pool.try_take(bytes.min(pool.total()));
+            self.credit = pool.try_reserve(bytes);
             return self.credit.is_some();
         }
         true
@@ -91,7 +89,7 @@ impl<'a> ReadAllowance<'a> {
 
         // Release the old reservation first, or the wait could depend on it.
         self.credit = None;
-        self.credit = Some(pool.take(bytes.min(pool.total())).await);
+        self.credit = Some(pool.reserve(bytes).await);
     }
 
     /// Returns the reservation, which must be held until the records are sent.

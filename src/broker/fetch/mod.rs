@@ -10,6 +10,7 @@
 //! | `cursor_set` | all partitions of a consumer, and those that have changed |
 //! | `budget` | divides a response's size among the partitions |
 //! | `allowance` | the memory for a response's records |
+//! | `record_memory` | the interface through which a listener supplies that memory |
 
 mod allowance;
 mod budget;
@@ -17,6 +18,8 @@ mod cursor;
 mod cursor_set;
 #[cfg(test)]
 mod cursor_set_test;
+mod record_memory;
 
 pub(crate) use allowance::ReadAllowance;
 pub(crate) use cursor_set::{CursorSet, PlannedRead, WaitDecision};
+pub use record_memory::{RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX};

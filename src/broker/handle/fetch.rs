@@ -22,7 +22,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 
 use corelog_base::{GroupId, TypedRequest};
-use corelog_rt::{Credit, Credits, Notify, Shared};
+use corelog_rt::{Credit, Notify, Shared};
 use futures_lite::future::or;
 
 use crate::api::items::SmallList;
@@ -30,7 +30,7 @@ use crate::api::{
     FetchOptions, FetchPart, FetchRequest, FetchedPartition, Isolation, PartitionKey,
 };
 use crate::core::{Core, FetcherState, change_watches, route};
-use crate::fetch::{CursorSet, PlannedRead, ReadAllowance, WaitDecision};
+use crate::fetch::{CursorSet, PlannedRead, ReadAllowance, RecordMemory, WaitDecision};
 use crate::step::message::{ShardFetchRequest, ShardRead};
 use crate::step::shard_requests;
 use crate::step::watch::{WatchChange, WatchId, WatchRequest};
@@ -147,7 +147,7 @@ impl Fetcher {
     pub async fn fetch(
         &mut self,
         options: FetchOptions,
-        memory: Option<&Credits>,
+        memory: Option<&dyn RecordMemory>,
         interrupted: impl Future<Output = ()>,
     ) -> Option<Credit> {
         let bytes_min = options.bytes_min.min(options.full_bytes());
@@ -253,7 +253,7 @@ impl Fetcher {
     async fn read(
         &self,
         options: FetchOptions,
-        memory: Option<&Credits>,
+        memory: Option<&dyn RecordMemory>,
         watch_bytes: Option<u64>,
     ) -> ResponseRead {
         let mut allowance = ReadAllowance::new(memory, options);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Offset, Principal, TopicId};
 
+use super::connection::ClientConnection;
 use super::mirror::{MirrorGroupView, MirrorWrite};
 use super::streams::{StreamsGroupDescription, StreamsHeartbeat, StreamsHeartbeatResult};
 use crate::{ProducerIdAndEpoch, Result};
@@ -237,6 +238,8 @@ pub struct OffsetCommitParams {
     /// uses the broker's rule.
     pub retention_ms: Option<i64>,
     pub topics: Vec<CommitTopic>,
+    /// The connection of the request, or `None` if no client has sent it.
+    pub connection: Option<ClientConnection>,
 }
 
 impl OffsetCommitParams {

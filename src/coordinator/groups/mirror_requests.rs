@@ -170,6 +170,7 @@ impl CoordinatedGroup {
             expire_time: TimestampMs(-1),
             topic_id: change.topic,
             sequence,
+            sender: None,
             origin: Some(OffsetOrigin {
                 committer: Committer::Mirror,
                 role_generation: role.generation,

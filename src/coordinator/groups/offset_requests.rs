@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::{CollectTree, TopicId};
 
 use super::group::GroupMembers;
-use super::offsets::{Committer, GroupOffsets};
+use super::offsets::{CommitSender, Committer, GroupOffsets};
 use super::state::emit_reply;
 use super::{
     DeleteOffsets, FetchedTopicOffsets, GroupCoordinator, GroupReply, OffsetCommitParams,
@@ -63,9 +63,10 @@ impl GroupCoordinator {
         let result = self.with_group(group_id, env, effects, |group, cx| {
             group.check_commit(commit, false, cx)?;
 
-            let outcomes = GroupOffsets::validate_commit(commit, env);
+            let sender = CommitSender::of_consumer(commit);
+            let outcomes = group.offsets.validate_commit(commit, sender, env);
             for (topic, partition, offset) in
-                GroupOffsets::accepted_offsets(commit, &outcomes, committer, env, sequence)
+                GroupOffsets::accepted_offsets(commit, &outcomes, committer, sender, env, sequence)
             {
                 cx.store(records::offset_record(group_id, topic, partition, &offset));
                 group.offsets.set(topic, partition, offset);
@@ -102,10 +103,16 @@ impl GroupCoordinator {
         let result = self.with_group(group_id, env, effects, |group, cx| {
             group.check_commit(commit, true, cx)?;
 
-            let outcomes = GroupOffsets::validate_commit(commit, env);
-            for (topic, partition, offset) in
-                GroupOffsets::accepted_offsets(commit, &outcomes, Committer::Client, env, sequence)
-            {
+            let sender = CommitSender::of_producer(commit);
+            let outcomes = group.offsets.validate_commit(commit, sender, env);
+            for (topic, partition, offset) in GroupOffsets::accepted_offsets(
+                commit,
+                &outcomes,
+                Committer::Client,
+                sender,
+                env,
+                sequence,
+            ) {
                 pending_records.push(records::offset_record(group_id, topic, partition, &offset));
                 group
                     .offsets

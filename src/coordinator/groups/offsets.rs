@@ -1,10 +1,11 @@
 //! The committed offsets of one group, and those pending in open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Bound;
 use std::time::Duration;
 
-use corelog_base::{MirrorRole, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_base::{MirrorRole, Monotonic, ProducerEpoch, ProducerId, TimestampMs, TopicId};
 use corelog_wire::kafka::OffsetAuthor;
 
 use super::records;
@@ -27,6 +28,43 @@ pub(super) struct StoredOffset {
     pub(super) sequence: u64,
     /// The origin of the commit, or None if it was made below feature level 7.
     pub(super) origin: Option<OffsetOrigin>,
+    /// The sender of the commit. It is not stored, so it is `None` after a replay.
+    pub(super) sender: Option<CommitSender>,
+}
+
+/// The member and the connection from which an offset was committed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct CommitSender {
+    /// The hash of the member's id, which may be long. A collision only makes a client retry.
+    /// `None` if the committer is no member, or is a producer with connections of its own.
+    member: Option<u32>,
+    /// The time at which the connection was accepted.
+    accepted_at: Monotonic,
+}
+
+impl CommitSender {
+    /// Returns the sender of a commit that is not a part of a transaction.
+    pub(super) fn of_consumer(commit: &OffsetCommitParams) -> Option<Self> {
+        let sender = Self::of_producer(commit)?;
+        if commit.membership.member.is_empty() {
+            return Some(sender);
+        }
+
+        let mut hasher = DefaultHasher::new();
+        commit.membership.member.hash(&mut hasher);
+        Some(Self {
+            member: Some(hasher.finish() as u32),
+            ..sender
+        })
+    }
+
+    /// Returns the sender of a commit in a transaction.
+    pub(super) fn of_producer(commit: &OffsetCommitParams) -> Option<Self> {
+        Some(Self {
+            member: None,
+            accepted_at: commit.connection?.accepted_at,
+        })
+    }
 }
 
 /// The committer of an offset, and the topic's mirror role at that time.
@@ -61,6 +99,27 @@ impl StoredOffset {
             Committer::Client => OffsetAuthor::Client,
             Committer::Mirror => OffsetAuthor::Mirror,
         }
+    }
+
+    /// Returns whether this offset has overtaken a commit: it came on a later connection, and
+    /// either from the same member or after the commit's client had disconnected.
+    fn supersedes(
+        &self,
+        commit: &OffsetCommitParams,
+        sender: Option<CommitSender>,
+        env: &CoordinatorEnv<'_>,
+    ) -> bool {
+        let (Some(stored), Some(sender), Some(connection)) =
+            (self.sender, sender, commit.connection)
+        else {
+            return false;
+        };
+        if stored.accepted_at <= sender.accepted_at {
+            return false;
+        }
+
+        let is_same_member = sender.member.is_some() && sender.member == stored.member;
+        is_same_member || connection.was_closed_before(self.commit_time, env)
     }
 
     /// Returns whether the offset is for this topic, and not for a deleted one of the same name. An
@@ -147,6 +206,7 @@ impl GroupOffsets {
                 expire_time,
                 topic_id,
                 sequence: _,
+                sender: _,
                 origin,
             } = offset;
             let line = format!(
@@ -244,24 +304,38 @@ impl GroupOffsets {
         }
     }
 
-    /// Checks the size of each partition's metadata, and returns the results in the order of the
-    /// request.
+    /// Checks each partition of a commit, and returns the results in the order of the request.
+    ///
+    /// A partition whose offset has overtaken the commit gets `NotCoordinator`. A client that still
+    /// waits for that response connects again, and repeats the commit.
     pub(super) fn validate_commit(
+        &self,
         commit: &OffsetCommitParams,
+        sender: Option<CommitSender>,
         env: &CoordinatorEnv<'_>,
     ) -> Vec<Result<()>> {
         let bytes_max = env.settings.groups.offset_metadata_bytes_max as usize;
+        let is_closed = commit
+            .connection
+            .is_some_and(|connection| connection.closed_at.is_some());
 
         commit
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .map(|partition| {
+            .partitions()
+            .map(|(topic, partition)| {
                 if partition.metadata.len() > bytes_max {
-                    Err(Error::OffsetMetadataTooLarge)
-                } else {
-                    Ok(())
+                    return Err(Error::OffsetMetadataTooLarge);
                 }
+
+                let supersedes = |topics: &OffsetsByTopic| {
+                    find_offset(topics, &topic.name, partition.partition)
+                        .is_some_and(|offset| offset.supersedes(commit, sender, env))
+                };
+                // A pending offset names no member, so it supersedes only a closed connection.
+                let mut pending = self.pending.values().map(|staged| &staged.topics);
+                if supersedes(&self.committed) || (is_closed && pending.any(supersedes)) {
+                    return Err(Error::NotCoordinator);
+                }
+                Ok(())
             })
             .collect()
     }
@@ -298,6 +372,7 @@ impl GroupOffsets {
         commit: &'c OffsetCommitParams,
         outcomes: &'c [Result<()>],
         committer: Committer,
+        sender: Option<CommitSender>,
         env: &'c CoordinatorEnv<'c>,
         sequence: u64,
     ) -> impl Iterator<Item = (&'c str, i32, StoredOffset)> {
@@ -328,6 +403,7 @@ impl GroupOffsets {
                     committer,
                     role_generation: role.generation,
                 }),
+                sender,
             };
             (topic.name.as_str(), partition.partition, offset)
         })

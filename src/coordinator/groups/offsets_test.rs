@@ -7,7 +7,7 @@ use corelog_base::{ProducerEpoch, TopicId};
 use super::clients::*;
 use super::testing::*;
 use super::*;
-use crate::{CoordinatorEvent, CoordinatorMarker, Error, ProducerIdAndEpoch};
+use crate::{ClientConnection, CoordinatorEvent, CoordinatorMarker, Error, ProducerIdAndEpoch};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -41,6 +41,80 @@ fn offsets_come_back_unchanged_and_outlive_the_coordinator() {
     );
 
     assert_eq!(harness.committed_offset("other", "t"), None);
+}
+
+/// Opens a connection to the coordinator, a little later than any before.
+fn connect(harness: &mut GroupHarness) -> ClientConnection {
+    harness.advance_ms(10);
+    ClientConnection {
+        accepted_at: harness.now,
+        closed_at: None,
+    }
+}
+
+/// Closes a connection, a little later than any request before.
+fn close(harness: &mut GroupHarness, connection: &mut ClientConnection) {
+    harness.advance_ms(10);
+    connection.closed_at = Some(harness.now);
+}
+
+/// Returns a commit without a member on this connection.
+fn commit_on(connection: ClientConnection, offset: i64) -> OffsetCommitParams {
+    OffsetCommitParams {
+        connection: Some(connection),
+        ..commit("g", non_member(), "t", offset)
+    }
+}
+
+#[test]
+fn a_closed_connection_replaces_only_what_was_committed_before_it_closed() {
+    let mut harness = GroupHarness::new();
+    let mut consumer = connect(&mut harness);
+    let tool = connect(&mut harness);
+    let store = |harness: &mut GroupHarness, connection, offset| {
+        harness
+            .call(GroupRequest::Commit(commit_on(connection, offset)))
+            .unwrap();
+        harness.committed_offset("g", "t").unwrap()
+    };
+
+    assert_eq!(store(&mut harness, tool, 1), 1);
+    close(&mut harness, &mut consumer);
+    assert_eq!(store(&mut harness, consumer, 2), 2);
+    assert_eq!(store(&mut harness, consumer, 3), 3);
+
+    let successor = connect(&mut harness);
+    assert_eq!(store(&mut harness, successor, 20), 20);
+    assert_eq!(store(&mut harness, consumer, 4), 20);
+    assert_eq!(store(&mut harness, tool, 5), 5, "its client is still there");
+}
+
+#[test]
+fn a_closed_connection_replaces_no_later_offset_of_a_transaction() {
+    let mut harness = GroupHarness::new();
+    let mut first = connect(&mut harness);
+    close(&mut harness, &mut first);
+    let second = connect(&mut harness);
+
+    for (connection, offset, outcome) in [
+        (second, 20, Ok(())),
+        (first, 10, Err(Error::NotCoordinator)),
+    ] {
+        let request = GroupRequest::TransactionalCommit(TransactionalCommit {
+            producer: producer(9),
+            commit: commit_on(connection, offset),
+        });
+        assert_eq!(
+            harness.call(request),
+            Ok(GroupReply::Partitions(vec![outcome]))
+        );
+    }
+
+    harness.deliver(CoordinatorEvent::Marker(CoordinatorMarker {
+        producer: producer(9),
+        committed: true,
+    }));
+    assert_eq!(harness.committed_offset("g", "t"), Some(20));
 }
 
 #[test]

@@ -55,6 +55,7 @@ impl GroupCoordinator {
             topic_id: value.topic_id,
             sequence: self.commit_sequence,
             origin,
+            sender: None,
         };
 
         let group = self.get_or_create_group(key.group, env.wall);

@@ -350,6 +350,7 @@ pub(super) fn commit(
     offset: i64,
 ) -> OffsetCommitParams {
     OffsetCommitParams {
+        connection: None,
         group: group.to_owned(),
         membership,
         retention_ms: None,

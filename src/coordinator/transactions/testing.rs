@@ -301,6 +301,7 @@ pub(super) fn end(
     fresh: Option<ProducerId>,
 ) -> TxnRequest {
     TxnRequest::End(EndTxnParams {
+        connection: None,
         transactional_id: id.to_owned(),
         producer,
         protocol,

@@ -7,7 +7,7 @@ use corelog_base::TimestampMs;
 use super::testing::{TxnHarness, add, end, producer};
 use super::transaction::{CLIENT_EPOCH_MAX, TxnMetadata, TxnPhase};
 use super::*;
-use crate::{Error, ProducerIdAndEpoch};
+use crate::{ClientConnection, Error, ProducerIdAndEpoch};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -39,6 +39,37 @@ fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
     assert!(harness.end("a", first, TxnProtocol::Classic, false).is_ok());
     let other = harness.end("a", first, TxnProtocol::Classic, true);
     assert_eq!(other, Err(Error::InvalidTransactionState));
+}
+
+#[test]
+fn a_closed_connection_ends_no_transaction_that_began_after_it_closed() {
+    let mut harness = TxnHarness::new();
+    let first = harness.init("a", None).unwrap();
+    harness.add("a", first, TxnProtocol::Classic).unwrap();
+    harness.advance(SECOND);
+
+    let late_end = TxnRequest::End(EndTxnParams {
+        transactional_id: "a".to_owned(),
+        producer: first,
+        protocol: TxnProtocol::Classic,
+        committed: true,
+        spare_id: None,
+        connection: Some(ClientConnection {
+            accepted_at: harness.now,
+            closed_at: Some(harness.now),
+        }),
+    });
+    harness.advance(SECOND);
+    assert!(harness.request(late_end.clone()).is_ok());
+    harness.deliver_markers();
+    assert_eq!(harness.state("a"), "CompleteCommit");
+
+    harness.add("a", first, TxnProtocol::Classic).unwrap();
+    assert_eq!(
+        harness.request(late_end),
+        Err(Error::InvalidTransactionState)
+    );
+    assert_eq!(harness.state("a"), "Ongoing");
 }
 
 /// A client may combine version 12 of Produce with version 4 of EndTxn.

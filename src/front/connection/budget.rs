@@ -8,12 +8,14 @@ use corelog_base::Principal;
 use corelog_broker::Broker;
 use corelog_rt::{Credit, Credits, Runtime, Shared};
 
+use super::deadlines::Direction;
 use super::lender::CheckLender;
 use super::limits::ConnectionLimiter;
 use super::mesh::{ListenerMesh, ListenerMeshEnd};
 use super::meter::RequestMeter;
 use super::options::ListenerOptions;
 use super::slots::ConnectionSlots;
+use super::transfer_pool::TransferPool;
 
 /// The memory, connection slots and request metrics that all listeners of one core share. Clones
 /// share the same state.
@@ -37,17 +39,12 @@ pub struct ListenerBudget {
 /// The memory budgets of a core's listeners, or one principal's share of them, in bytes.
 pub struct MemoryPools {
     /// Memory for request frames, from their first byte until they are answered.
-    pub(crate) frames: Credits,
-    /// Memory for decoding, and for responses without records.
-    ///
-    /// A request that waits for it holds at most a frame, and one that holds it waits at most for
-    /// `records`. So these waits can't deadlock.
+    pub(crate) frames: TransferPool,
+    /// Memory for decoding a request and building its response. Its holders never wait for a
+    /// client.
     pub(crate) work: Credits,
-    /// Memory for outgoing records, and for recompressed batches.
-    ///
-    /// Its holders wait only for a socket or a disk. Those waits have deadlines, which are shorter
-    /// while another request waits for memory.
-    pub(crate) records: Credits,
+    /// Memory for large responses until they are sent, and for recompressed batches.
+    pub(crate) responses: TransferPool,
     /// Memory for the state of subscriptions. No request waits for it, because it may be held for
     /// hours.
     pub(crate) streams: Credits,
@@ -57,16 +54,18 @@ impl ListenerBudget {
     /// Creates the budget of one core, and divides `options.memory_bytes` among the pools.
     pub fn new(options: &ListenerOptions) -> Self {
         let total = options.memory_bytes;
-        // Frames get three quarters. Of the rest, records get 12/16, work 3/16 and streams 1/16.
+        // Frames get three quarters. Of the rest, responses get 12/16, work 3/16 and streams 1/16.
         let frames = total / 4 * 3;
         let streams = (total - frames) / 16;
         let work = (total - frames) / 4 - streams;
+        let responses = total - frames - work - streams;
 
         Self {
             pools: Rc::new(MemoryPools {
-                frames: Credits::new(frames),
+                // Slow senders get more than slow readers, because a frame can't be made smaller.
+                frames: TransferPool::new(frames, frames / 8 * 5),
                 work: Credits::new(work),
-                records: Credits::new(total - frames - work - streams),
+                responses: TransferPool::new(responses, responses / 2),
                 streams: Credits::new(streams),
             }),
             principal_shares: Shared::new(BTreeMap::new()),
@@ -109,7 +108,7 @@ impl ListenerBudget {
         let MemoryPools {
             frames,
             work,
-            records,
+            responses,
             streams,
         } = &*self.pools;
 
@@ -120,9 +119,10 @@ impl ListenerBudget {
             }
 
             let share = Rc::new(MemoryPools {
-                frames: frames.share((frames.total() / 2).max(options.request_bytes_max.into())),
+                frames: frames
+                    .share((frames.memory.total() / 2).max(options.request_bytes_max.into())),
                 work: work.share(work.total() / 2),
-                records: records.share(records.total() / 2),
+                responses: responses.share(responses.memory.total() / 2),
                 // A larger share, because a subscription beyond it is refused instead of
                 // waiting.
                 streams: streams.share(streams.total() / 4 * 3),
@@ -140,15 +140,17 @@ impl ListenerBudget {
 }
 
 impl MemoryPools {
-    /// Reserves memory for decoding and responding, and waits until it is free. `bytes` is capped
+    /// Reserves memory for decoding and for building a response, and waits until it is free. `bytes` is capped
     /// at the pool's size. The caller must not hold work memory already.
     pub async fn take_work(&self, bytes: u64) -> Credit {
         self.work.take(bytes.min(self.work.total())).await
     }
 
-    /// Returns whether any request waits for memory from one of the pools.
-    pub(crate) fn has_waiters(&self) -> bool {
-        let pools = [&self.frames, &self.work, &self.records];
-        pools.into_iter().any(Credits::has_waiters)
+    /// Returns the pool whose memory a transfer in this direction holds.
+    pub(super) fn transfer_pool(&self, direction: Direction) -> &TransferPool {
+        match direction {
+            Direction::Receive => &self.frames,
+            Direction::Send => &self.responses,
+        }
     }
 }

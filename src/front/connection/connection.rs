@@ -9,6 +9,9 @@
 //! Consecutive Produce requests run concurrently. Any other request starts once the earlier ones
 //! have finished, except for out-of-band requests, such as those that control streams.
 //!
+//! A client may close without waiting for its responses. Its requests that have arrived whole still
+//! take effect, in order, while its reads end at once.
+//!
 //! Each poll of the task polls the loops in this order. [`RequestPipeline`] relies on that.
 
 use std::future::{poll_fn, ready};
@@ -21,11 +24,12 @@ use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
 use smallvec::{SmallVec, smallvec};
 
+use super::deadlines::ConnectionDeadlines;
 use super::deferred::DeferredRequests;
 use super::frame_reader::{FrameReadError, FrameReader};
 use super::listener::ListenerCounters;
 use super::mover::{ConnectionMover, MoveOutcome, PlannedMove};
-use super::options::{CLOSE_NOTIFY_TIMEOUT, DRAIN_TIMEOUT, SEND_BYTES_MAX};
+use super::options::{CLOSE_NOTIFY_TIMEOUT, DISCONNECT_TIMEOUT, DRAIN_TIMEOUT, SEND_BYTES_MAX};
 use super::permit::ConnectionPermit;
 use super::pipeline::{CloseReason, RequestPipeline, WriteItem};
 use super::push_sender::PushSender;
@@ -92,6 +96,7 @@ impl ServerConnection {
             let reads = async {
                 let planned = self.read_loop(&mut frames, stage).await;
                 if planned.is_none() {
+                    self.pipeline.stop_reading();
                     self.abandon_overdue_requests().await;
                 }
                 planned
@@ -114,6 +119,14 @@ impl ServerConnection {
 
         self.deferred.abandon();
 
+        if self.session.disconnect().time().is_some() {
+            let submitted = or(
+                self.service.out_of_band_submitted(),
+                self.grace_period_ended(),
+            );
+            or(responses.as_mut(), submitted).await;
+        }
+
         // After a drain, the started requests are still answered. If the client has disconnected,
         // this returns at once.
         let flush = or(self.pipeline.wait_until_flushed(), responses);
@@ -133,8 +146,8 @@ impl ServerConnection {
         }
     }
 
-    /// Reads requests until the socket closes, the service expels the client, or the connection is
-    /// ended. Returns early with a plan if the connection should move to another core.
+    /// Reads requests until the socket has no more, the service expels the client, or the node ends
+    /// the connection. Returns early with a plan if the connection should move to another core.
     async fn read_loop(
         &self,
         frames: &mut FrameReader<MaybeTls<TcpStream>>,
@@ -149,16 +162,36 @@ impl ServerConnection {
             let planned = self.read_frames(frames, stage).await;
             if let Err(reason) = &planned {
                 self.log_read_error(reason);
-                self.pipeline.end(CloseReason::Disconnected);
+                self.record_disconnect();
             }
             planned.ok()
         };
         let ended = async {
-            self.pipeline.ended().await;
+            self.grace_period_ended().await;
             None
         };
 
         or(or(expelled, read), ended).await
+    }
+
+    /// Ends the connection, because its client is gone.
+    fn record_disconnect(&self) {
+        self.session.disconnect().record(self.rt.now());
+        self.pipeline.end(CloseReason::Disconnected);
+    }
+
+    /// Waits until the node ends the connection, or the client has been gone for
+    /// [`DISCONNECT_TIMEOUT`].
+    async fn grace_period_ended(&self) {
+        self.pipeline.ended().await;
+        let Some(disconnected_at) = self.session.disconnect().time() else {
+            return;
+        };
+
+        let time_left = (disconnected_at + DISCONNECT_TIMEOUT).since(self.rt.now());
+        if !time_left.is_zero() {
+            Box::pin(or(self.pipeline.closed_by_node(), self.rt.sleep(time_left))).await;
+        }
     }
 
     /// Gives up the requests that have not started in time after the node has ended the connection.
@@ -228,10 +261,9 @@ impl ServerConnection {
             self.pipeline.wait_until_flushed().await;
         }
 
-        let Some(pools) = self.permit.admit_principal() else {
+        if !self.permit.admit_principal() {
             return Err(FrameReadError::Closed);
-        };
-        frames.set_pool(pools.frames.clone());
+        }
         Ok(())
     }
 
@@ -327,10 +359,7 @@ impl ServerConnection {
         }
     }
 
-    /// Starts the queued requests in order, until the connection ends.
-    ///
-    /// After the client has disconnected, only concurrent requests are still started, because a
-    /// client may close right after a Produce with `acks=0`.
+    /// Starts the queued requests in order, until reading has stopped and none is left.
     async fn dispatch_loop(&self) {
         while let Some(frame) = self.pipeline.next_request().await {
             if self.service.ordering(&frame.bytes) == RequestOrdering::Concurrent {
@@ -355,24 +384,37 @@ impl ServerConnection {
                 continue;
             }
 
-            let exclusive = async {
-                self.pipeline.wait_for_earlier_requests().await;
-                if self.is_throttled(&frame) {
-                    self.quota_wait().wait(&frame.bytes).await;
-                }
-                self.service.charge_quotas(&frame.bytes);
-                let started = self.timer.start_request(&*self.service, frame).await;
-                started.into_reply().await
-            };
-            let ended = async { Err(self.pipeline.ended().await) };
-
-            // Poll for the end first, so that no request of a disconnected client is started.
-            match or(ended, async { Ok(exclusive.await) }).await {
+            match self.run_exclusively(frame).await {
                 Ok(reply) => self.pipeline.finish_current(reply),
                 Err(CloseReason::Disconnected) => self.pipeline.drop_current(),
                 Err(CloseReason::Drained) => return self.abandon_current_request(),
             }
         }
+    }
+
+    /// Runs a request once the earlier ones have finished. Returns the reason why the connection
+    /// has ended if the request is given up.
+    async fn run_exclusively(&self, frame: RequestFrame) -> Result<Reply, CloseReason> {
+        let has_effect = self.service.has_effect(&frame.bytes);
+        let given_up = async {
+            if has_effect {
+                self.grace_period_ended().await;
+            }
+            Err(self.pipeline.ended().await)
+        };
+
+        let run = async {
+            self.pipeline.wait_for_earlier_requests().await;
+            if frame.was_throttled || self.is_throttled(&frame) {
+                self.wait_for_quota(&frame).await?;
+            }
+            self.service.charge_quotas(&frame.bytes);
+            let started = self.timer.start_request(&*self.service, frame).await;
+            Ok(started.into_reply().await)
+        };
+
+        // Poll for the end first, so that a request that is given up already doesn't start.
+        or(given_up, run).await
     }
 
     /// Polls the connection's streams, each until it ends. Never returns.
@@ -388,43 +430,30 @@ impl ServerConnection {
 
     /// Sends finished responses in order, and batches those that are ready together.
     ///
-    /// Never returns. A failed send closes the socket, which ends the read loop and so the
-    /// connection.
+    /// Never returns. A failed send leaves the socket open, because it may still have requests that
+    /// the client sent before it closed.
     async fn write_loop(&self) {
         loop {
             let mut batch = ResponseBatch::default();
-            let mut stays_open = true;
             let finished = self.pipeline.take_finished().await;
             self.timer.on_send_started();
 
             for outgoing in finished {
-                match outgoing {
-                    WriteItem::Response(response) => {
-                        if !batch.has_space_for(&response) {
-                            stays_open = self.send_batch(std::mem::take(&mut batch)).await;
-                        }
-                        batch.push(response);
-                    }
-                    WriteItem::Close => {
-                        self.send_batch(std::mem::take(&mut batch)).await;
-                        stays_open = false;
-                    }
+                let WriteItem::Response(response) = outgoing else {
+                    self.send_batch(batch).await;
+                    self.send_close_notify().await;
+                    self.pipeline.abort();
+                    self.stream.close();
+                    return std::future::pending().await;
+                };
+
+                if !batch.has_space_for(&response) {
+                    self.send_batch(std::mem::take(&mut batch)).await;
                 }
-                if !stays_open {
-                    break;
-                }
+                batch.push(response);
             }
 
-            if stays_open {
-                stays_open = self.send_batch(batch).await;
-            }
-            if !stays_open {
-                self.send_close_notify().await;
-                self.pipeline.end(CloseReason::Disconnected);
-                self.stream.close();
-                return std::future::pending().await;
-            }
-
+            self.send_batch(batch).await;
             self.timer.on_send_finished();
             self.pipeline.mark_sent();
         }
@@ -444,8 +473,8 @@ impl ServerConnection {
     }
 
     /// Writes a batch of responses to the socket, releases their memory, and applies their throttle
-    /// time. Returns false if the socket has failed.
-    async fn send_batch(&self, batch: ResponseBatch) -> bool {
+    /// time. Discards them if the client is gone.
+    async fn send_batch(&self, batch: ResponseBatch) {
         let ResponseBatch {
             parts,
             bytes,
@@ -453,17 +482,22 @@ impl ServerConnection {
             credits,
             throttle,
         } = batch;
-        if count == 0 {
-            return true;
+        if count == 0 || self.session.disconnect().time().is_some() {
+            return;
         }
 
-        // Each chunk has its own deadline, so a large response only has to make progress.
-        for chunk in split_into_chunks(parts) {
-            self.pipeline.start_send_deadline();
-            if self.stream.send(chunk).await.is_err() {
-                return false;
-            }
-            self.pipeline.clear_send_deadline();
+        let gauge = self.session.read_speed_gauge();
+        if !credits.is_empty() {
+            gauge.start_transfer(self.rt.now(), bytes);
+        }
+        self.pipeline
+            .with_deadlines(ConnectionDeadlines::start_send);
+        let is_sent = self.send_in_chunks(parts, bytes).await;
+        self.pipeline
+            .with_deadlines(ConnectionDeadlines::finish_send);
+        gauge.finish_transfer(|| self.rt.now());
+        if !is_sent {
+            return self.record_disconnect();
         }
 
         drop(credits);
@@ -474,6 +508,20 @@ impl ServerConnection {
         self.counters
             .with(|counters| counters.count_responses(count, bytes));
         self.timer.count_sent(bytes);
+    }
+
+    /// Writes buffers with a total size of `bytes` to the socket. Returns false if that fails.
+    async fn send_in_chunks(&self, parts: Vec<Bytes>, mut bytes: u64) -> bool {
+        for chunk in split_into_chunks(parts) {
+            if self.stream.send(chunk).await.is_err() {
+                return false;
+            }
+
+            let chunk_bytes = bytes.min(SEND_BYTES_MAX);
+            bytes -= chunk_bytes;
+            self.pipeline
+                .with_deadlines(|deadlines| deadlines.count_written(chunk_bytes));
+        }
         true
     }
 }

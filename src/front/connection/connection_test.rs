@@ -6,6 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corelog_broker::RecordMemory;
 use corelog_rt::local::{Receiver, Sender};
 use corelog_rt::{Shared, oneshot};
 
@@ -18,6 +19,7 @@ use super::options::{
 use super::service::{
     Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started, Task,
 };
+use super::session::ClientSession;
 use super::testing::{MemoryClient, TestRuntime};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -34,7 +36,7 @@ struct RequestLog {
 }
 
 /// A service that responds with the name of each request.
-struct EchoService(Shared<RequestLog>);
+struct EchoService(Shared<RequestLog>, ClientSession);
 
 impl EchoService {
     /// Records a request as started. The receiver resolves when the test completes the request.
@@ -75,6 +77,8 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 /// - `v` runs concurrently, but its start waits for the test, like a transaction's verification.
 /// - `d` runs concurrently, and is deferred until the test completes it, like a lent check.
 /// - `w` runs exclusively, and waits for the test.
+/// - `C` is like `w`, and has an effect.
+/// - `R` gets a response from the pool, whose size follows.
 /// - `0` runs concurrently, and has no response.
 /// - `x` closes the connection.
 /// - `B` gets a large response.
@@ -87,9 +91,25 @@ impl RequestService for EchoService {
         }
     }
 
+    fn has_effect(&self, frame: &[u8]) -> bool {
+        matches!(frame.first(), Some(b'C'))
+    }
+
     fn start(&self, frame: RequestFrame) -> Task<Started> {
         let name = String::from_utf8_lossy(&frame.bytes).trim_end().to_owned();
-        let Some(kind @ (b'p' | b'v' | b'd' | b'w')) = name.bytes().next() else {
+        if let Some(size) = name.strip_prefix('R') {
+            let bytes: u64 = size.parse().unwrap();
+            let session = self.1.clone();
+            return Box::pin(async move {
+                Started::Done(Reply::Send(ResponseFrame {
+                    credit: Some(session.reserve(bytes).await),
+                    parts: vec![Bytes::from(vec![b'.'; bytes as usize])],
+                    throttle: Duration::ZERO,
+                }))
+            });
+        }
+
+        let Some(kind @ (b'p' | b'v' | b'd' | b'w' | b'C')) = name.bytes().next() else {
             self.0.with(|requests| requests.started.push(name.clone()));
             return Box::pin(async move {
                 Started::Done(match name.as_bytes() {
@@ -137,8 +157,8 @@ impl EchoFixture {
         let requests = Shared::new(RequestLog::default());
         let services = {
             let requests = requests.clone();
-            Box::new(move |_, _: &_| {
-                Box::new(EchoService(requests.clone())) as Box<dyn RequestService>
+            Box::new(move |session, _: &_| {
+                Box::new(EchoService(requests.clone(), session)) as Box<dyn RequestService>
             })
         };
 
@@ -170,7 +190,7 @@ impl EchoFixture {
 }
 
 /// Encodes a request, padded with spaces to the minimum length.
-fn frame(name: &str) -> Vec<u8> {
+pub(crate) fn frame(name: &str) -> Vec<u8> {
     let body = format!("{name:<8}");
     let mut frame = (body.len() as u32).to_be_bytes().to_vec();
     frame.extend_from_slice(body.as_bytes());

@@ -2,7 +2,8 @@
 //!
 //! Memory for the whole frame is reserved before its body is read. If the frame fits, that is the
 //! connection's private memory. Otherwise it comes from the pool, once no earlier request of the
-//! connection waits to start and the quota allows the request.
+//! connection waits to start and the quota allows the request. A frame has all its memory or none,
+//! so partial frames can't deadlock.
 //!
 //! A small frame is copied from the read buffer into an allocation of its own size, so that a batch
 //! that the log keeps pins no other memory. A larger frame is received in place.
@@ -10,14 +11,17 @@
 use std::io;
 
 use bytes::BytesMut;
-use corelog_rt::{Credit, Credits, Stream};
+use corelog_rt::{Credit, Credits, Runtime, Stream};
 
+use super::deadlines::ConnectionDeadlines;
 use super::options::{
     FRAME_HEAD_BYTES, LOGIN_FRAME_BYTES_MAX, PRIVATE_FRAME_BYTES, READ_BUFFER_BYTES,
 };
 use super::pipeline::RequestPipeline;
 use super::quota_wait::QuotaWait;
-use super::service::RequestFrame;
+use super::service::{RequestFrame, RequestOrdering};
+use super::session::ClientSession;
+use super::speed::{ClientSpeed, FAST_TRANSFER_TIME, SpeedGauge};
 
 /// Describes how a protocol divides its byte stream into frames.
 #[derive(Clone, Copy)]
@@ -83,8 +87,10 @@ pub(crate) struct FrameReader<S: Stream> {
     position: usize,
     /// The connection's private memory budget for small frames.
     private_memory: Credits,
-    /// The shared memory budget for frames that don't fit the private one.
-    pool: Credits,
+    /// Names the pool for frames that don't fit the private memory.
+    session: ClientSession,
+    /// How fast the client sends large frames.
+    speed: SpeedGauge,
     /// The most frame bytes that the connection's running requests may hold: its part of the core's
     /// pool.
     running_bytes_max: u64,
@@ -94,18 +100,16 @@ pub(crate) struct FrameReader<S: Stream> {
 }
 
 impl<S: Stream> FrameReader<S> {
-    /// Creates a reader that accepts requests of up to `bytes_max`.
-    ///
-    /// # Panics
-    /// If the pool can't hold one frame of `bytes_max`.
+    /// Creates a reader that accepts requests of up to `bytes_max`. `pool_bytes` is the size of the
+    /// core's pool for frames.
     pub(crate) fn new(
         stream: S,
         pipeline: RequestPipeline,
-        pool: Credits,
+        session: ClientSession,
+        pool_bytes: u64,
         framing: Framing,
         bytes_max: u32,
     ) -> Self {
-        assert!(pool.total() >= u64::from(bytes_max));
         assert!((1..=PREFIX_BYTES_MAX).contains(&framing.prefix_bytes));
 
         Self {
@@ -114,16 +118,12 @@ impl<S: Stream> FrameReader<S> {
             buffer: BytesMut::with_capacity(READ_BUFFER_BYTES),
             position: 0,
             private_memory: Credits::new(PRIVATE_FRAME_BYTES),
-            running_bytes_max: pool.total() / POOL_SHARE_DIVISOR,
-            pool,
+            running_bytes_max: pool_bytes / POOL_SHARE_DIVISOR,
+            session,
+            speed: SpeedGauge::default(),
             framing,
             request_bytes_max: bytes_max,
         }
-    }
-
-    /// Makes all further frames take their memory from this share of the pool.
-    pub(super) fn set_pool(&mut self, share: Credits) {
-        self.pool = share;
     }
 
     /// Continues with the bytes that another core has received and not consumed. Call it before the
@@ -136,12 +136,9 @@ impl<S: Stream> FrameReader<S> {
     /// Waits for the first bytes of the next request, and returns whether it produces or fetches.
     /// Consumes nothing.
     pub(super) async fn is_produce_or_fetch_next(&mut self) -> Result<bool, FrameReadError> {
-        let bytes = self.peek_length(self.framing).await?;
+        self.peek_length(self.framing).await?;
         let start = self.framing.prefix_bytes;
-        while self.unread().len() < start + PEEK_BYTES {
-            self.pipeline.start_frame_deadline(bytes.into());
-            self.fill_buffer().await?;
-        }
+        self.buffer_at_least(start + PEEK_BYTES).await?;
 
         let head = &self.unread()[start..];
         Ok(self
@@ -162,7 +159,10 @@ impl<S: Stream> FrameReader<S> {
         }
 
         // Suspend the frame's deadline, because the following waits are not the client's fault.
-        self.pipeline.set_frame_suspended(true);
+        self.pipeline.with_deadlines(|deadlines| {
+            deadlines.expect_rest_of_frame();
+            deadlines.set_frame_suspended(true);
+        });
         self.pipeline.wait_for_empty_queue().await;
 
         let mut was_throttled = false;
@@ -171,10 +171,7 @@ impl<S: Stream> FrameReader<S> {
             // pool memory. The deadline runs while those bytes are awaited.
             let head_bytes = FRAME_HEAD_BYTES.min(bytes as usize);
             self.pipeline.set_frame_suspended(false);
-            while self.unread().len() < head_bytes {
-                self.pipeline.start_frame_deadline(bytes.into());
-                self.fill_buffer().await?;
-            }
+            self.buffer_at_least(head_bytes).await?;
             self.pipeline.set_frame_suspended(true);
 
             let head = &self.unread()[..head_bytes];
@@ -187,19 +184,74 @@ impl<S: Stream> FrameReader<S> {
         self.pipeline
             .wait_for_running_bytes(self.running_bytes_max.saturating_sub(bytes.into()))
             .await;
-        // The largest request plus its prefix may exceed the pool. It then takes the whole pool.
-        let credit = self
-            .pool
-            .take(u64::from(bytes).min(self.pool.total()))
-            .await;
-        self.pipeline.set_frame_suspended(false);
+        self.pipeline.wait_for_send_capacity().await;
 
-        let frame = self.read_body(bytes, credit).await?;
+        let frame = self.read_pooled_body(bytes, quota_wait).await?;
         Ok(RequestFrame {
             is_pooled: true,
             was_throttled,
             ..frame
         })
+    }
+
+    /// Reserves pool memory for a frame whose deadline is suspended, and reads its body.
+    async fn read_pooled_body(
+        &mut self,
+        bytes: u32,
+        QuotaWait { rt, service, .. }: QuotaWait<'_>,
+    ) -> Result<RequestFrame, FrameReadError> {
+        // An append that has arrived waits only for the broker. Any other request may still wait
+        // for its client, such as for the memory of its response.
+        let is_append = |frame: &[u8]| service.ordering(frame) == RequestOrdering::Concurrent;
+        let buffered = self.unread().get(..bytes as usize);
+        let has_arrived = buffered.is_some();
+        let admission = if buffered.is_some_and(is_append) {
+            None
+        } else {
+            Some(self.admit(bytes, rt).await?)
+        };
+
+        let credit = self.session.pools().frames.take_memory(bytes.into()).await;
+        self.pipeline.set_frame_suspended(false);
+
+        if !has_arrived {
+            self.speed.start_transfer(rt.now(), bytes.into());
+        }
+        self.pipeline.set_arriving_bytes(bytes.into());
+        let mut frame = self.read_body(bytes, credit).await?;
+        self.pipeline.set_arriving_bytes(0);
+        self.speed.finish_transfer(|| rt.now());
+
+        if let Some(admission) = admission
+            && !is_append(&frame.bytes)
+        {
+            frame.credit = frame.credit.linked_with(admission);
+        }
+        Ok(frame)
+    }
+
+    /// Counts a frame against a part of the pool, and waits until its client may have one.
+    ///
+    /// If the part for all clients is full, the frame must first fill the read buffer. So a frame
+    /// that is only announced waits for nothing, and a client that has just turned slow is noticed.
+    async fn admit(&mut self, bytes: u32, rt: &Runtime) -> Result<Credit, FrameReadError> {
+        let pool = &self.session.pools().frames;
+        if let Some(admission) = pool.try_admit(ClientSpeed::Slow, bytes.into()) {
+            return Ok(admission);
+        }
+
+        let started_at = rt.now();
+        self.pipeline.set_frame_suspended(false);
+        self.buffer_at_least(READ_BUFFER_BYTES.min(bytes as usize))
+            .await?;
+        self.pipeline.set_frame_suspended(true);
+
+        let speed = if rt.now().since(started_at) > FAST_TRANSFER_TIME {
+            ClientSpeed::Slow
+        } else {
+            self.speed.speed(|| rt.now())
+        };
+        Ok(self.session.pools().frames.admit(speed, bytes.into()).await)
     }
 
     /// Reads a frame of a client that has not logged in. The frame must be small, and takes no pool
@@ -231,10 +283,12 @@ impl<S: Stream> FrameReader<S> {
         self.position += buffered;
 
         if buffered < bytes {
-            self.pipeline.start_frame_deadline(bytes as u64);
+            self.pipeline
+                .with_deadlines(ConnectionDeadlines::expect_rest_of_frame);
             frame = self.receive_rest(frame, bytes).await?;
         }
-        self.pipeline.clear_frame_deadline();
+        self.pipeline
+            .with_deadlines(ConnectionDeadlines::finish_frame);
 
         Ok(RequestFrame {
             bytes: frame,
@@ -277,6 +331,16 @@ impl<S: Stream> FrameReader<S> {
         }
     }
 
+    /// Receives until the read buffer has `bytes` of a frame that has begun. They must fit.
+    async fn buffer_at_least(&mut self, bytes: usize) -> Result<(), FrameReadError> {
+        while self.unread().len() < bytes {
+            self.pipeline
+                .with_deadlines(ConnectionDeadlines::expect_rest_of_frame);
+            self.fill_buffer().await?;
+        }
+        Ok(())
+    }
+
     /// Receives once into the read buffer. First moves the unread bytes to the front, so that all
     /// the rest is free.
     async fn fill_buffer(&mut self) -> Result<(), FrameReadError> {
@@ -287,7 +351,8 @@ impl<S: Stream> FrameReader<S> {
 
         // A part of a frame has arrived, so its deadline starts even if its length is unknown.
         if unread_bytes > 0 {
-            self.pipeline.start_frame_deadline(0);
+            self.pipeline
+                .with_deadlines(ConnectionDeadlines::expect_rest_of_frame);
         }
 
         let buffer = std::mem::take(&mut self.buffer);
@@ -297,7 +362,11 @@ impl<S: Stream> FrameReader<S> {
         match received {
             Ok(0) if unread_bytes == 0 => Err(FrameReadError::Closed),
             Ok(0) => Err(FrameReadError::Truncated),
-            Ok(_) => Ok(()),
+            Ok(count) => {
+                self.pipeline
+                    .with_deadlines(|deadlines| deadlines.count_received(count));
+                Ok(())
+            }
             Err(error) => Err(FrameReadError::Io(error)),
         }
     }
@@ -316,7 +385,9 @@ impl<S: Stream> FrameReader<S> {
             frame = filled;
             match received {
                 Ok(0) => return Err(FrameReadError::Truncated),
-                Ok(count) => self.pipeline.record_frame_progress(count as u64),
+                Ok(count) => self
+                    .pipeline
+                    .with_deadlines(|deadlines| deadlines.count_received(count)),
                 Err(error) => return Err(FrameReadError::Io(error)),
             }
         }

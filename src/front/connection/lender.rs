@@ -117,7 +117,7 @@ impl CheckLender {
             return None;
         }
 
-        let credit = session.pools().frames.try_take(bytes)?;
+        let credit = session.pools().frames.memory.try_take(bytes)?;
         let core = lending.with(|lending| lending.reserve_borrower(now))?;
         let batch = batch.to_vec();
         let (sender, receiver) = oneshot();

@@ -20,10 +20,11 @@ use super::lender::LendingCounters;
 use super::mover::{ConnectionMover, ConnectionSnapshot, MoveOutcome};
 use super::options::{ACCEPT_BACKOFF_MAX, ACCEPT_BACKOFF_MIN, ListenerOptions, SWEEP_INTERVAL};
 use super::permit::ConnectionPermit;
-use super::pipeline::{CloseReason, MemoryPressure, RequestPipeline};
+use super::pipeline::{CloseReason, RequestPipeline};
 use super::request_timer::RequestTimer;
 use super::service::{RequestService, ServiceSnapshot};
 use super::session::ClientSession;
+use super::sweep::{OpenConnection, find_expired};
 use crate::tls::{AcceptedStream, HandshakeLimiter};
 
 /// The connection and traffic counters of one listener on one core, for metrics.
@@ -106,7 +107,7 @@ pub(super) struct ListenerState {
     /// The id of the newest connection.
     last_connection_id: Cell<u64>,
     /// The open connections by id, bounded by `connections_max`.
-    connections: Shared<BTreeMap<u64, (RequestPipeline, TcpStream, ClientSession)>>,
+    connections: Shared<BTreeMap<u64, OpenConnection>>,
     counters: Shared<ListenerCounters>,
     /// Held by every connection's task, so that a drain can wait for all of them.
     gate: Gate,
@@ -132,7 +133,7 @@ impl ClientListener {
         framing: Framing,
         service_factory: ServiceFactory,
     ) -> io::Result<Self> {
-        assert!(budget.pools.frames.total() >= u64::from(options.request_bytes_max));
+        assert!(budget.pools.frames.memory.total() >= u64::from(options.request_bytes_max));
 
         let socket = rt.listen(address).await?;
         let listener = Self(Rc::new(ListenerState {
@@ -179,14 +180,14 @@ impl ClientListener {
 
     /// Returns the free bytes of the core's pool for request frames, for metrics.
     pub fn free_frame_bytes(&self) -> u64 {
-        self.0.budget.pools.frames.free()
+        self.0.budget.pools.frames.memory.free()
     }
 
-    /// Returns the memory pools for frames, for decoding and for records. Tests check them for
+    /// Returns the memory pools for frames, for decoding and for responses. Tests check them for
     /// leaks.
     pub fn pools(&self) -> [corelog_rt::Credits; 3] {
         let pools = &self.0.budget.pools;
-        [&pools.frames, &pools.work, &pools.records].map(Clone::clone)
+        [&pools.frames.memory, &pools.work, &pools.responses.memory].map(Clone::clone)
     }
 
     /// Returns the free bytes of the core's pool for subscriptions.
@@ -225,7 +226,7 @@ impl ClientListener {
         self.0.stop_accepting.notify();
         let pipelines: Vec<RequestPipeline> = self.0.connections.with(|open| {
             open.values()
-                .map(|(pipeline, ..)| pipeline.clone())
+                .map(|connection| connection.pipeline.clone())
                 .collect()
         });
 
@@ -264,7 +265,8 @@ impl ListenerState {
     /// reached, or the listener is draining.
     fn admit(self: &Rc<Self>, stream: TcpStream) {
         let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
-        let session = ClientSession::new(stream.peer_addr(), Rc::clone(&self.budget.pools));
+        let session =
+            ClientSession::new(&self.rt, stream.peer_addr(), Rc::clone(&self.budget.pools));
         let admitted = self.gate.enter().and_then(|gate_guard| {
             let permit =
                 ConnectionPermit::acquire(&self.budget, &self.options, &session, &pipeline)?;
@@ -288,7 +290,7 @@ impl ListenerState {
             }
 
             if let Some(stream) = inner.handshake(stream, &pipeline, &session).await {
-                let frames = inner.frame_reader(&stream, &pipeline);
+                let frames = inner.frame_reader(&stream, &pipeline, &session);
                 let service = (inner.service_factory)(session.clone(), &ServiceSnapshot::default());
                 let connection = inner.connection(stream, pipeline, session, permit, service);
                 connection.serve(frames, stage).await;
@@ -301,7 +303,8 @@ impl ListenerState {
     /// core if this listener is draining, or this core has no free slot.
     pub(super) fn adopt(self: Rc<Self>, snapshot: ConnectionSnapshot) -> MoveOutcome {
         let pipeline = RequestPipeline::new(self.rt.now(), &self.options);
-        let session = ClientSession::from_snapshot(snapshot.session, Rc::clone(&self.budget.pools));
+        let session =
+            ClientSession::from_snapshot(&self.rt, snapshot.session, Rc::clone(&self.budget.pools));
         let admitted = self.gate.enter().and_then(|gate_guard| {
             let permit = ConnectionPermit::acquire_for_move(
                 &self.budget,
@@ -325,8 +328,7 @@ impl ListenerState {
         pipeline.mute(snapshot.muted_until);
 
         let stream = snapshot.layer.into_stream(socket);
-        let mut frames = self.frame_reader(&stream, &pipeline);
-        frames.set_pool(session.pools().frames.clone());
+        let mut frames = self.frame_reader(&stream, &pipeline, &session);
         frames.restore_unread(&snapshot.unread);
         let service = (self.service_factory)(session.clone(), &snapshot.service);
         let connection = self.connection(stream, pipeline, session, permit, service);
@@ -350,8 +352,12 @@ impl ListenerState {
 
         self.counters
             .with(|counters| counters.connections_open += 1);
-        self.connections
-            .with(|open| open.insert(id, (pipeline.clone(), socket.clone(), session.clone())));
+        let connection = OpenConnection {
+            pipeline: pipeline.clone(),
+            socket: socket.clone(),
+            session: session.clone(),
+        };
+        self.connections.with(|open| open.insert(id, connection));
         id
     }
 
@@ -395,16 +401,18 @@ impl ListenerState {
         Some(stream)
     }
 
-    /// Creates the reader of a connection's requests, which takes memory from the core's pool.
+    /// Creates the reader of a connection's requests.
     fn frame_reader(
         &self,
         stream: &MaybeTls<TcpStream>,
         pipeline: &RequestPipeline,
+        session: &ClientSession,
     ) -> FrameReader<MaybeTls<TcpStream>> {
         FrameReader::new(
             stream.clone(),
             pipeline.clone(),
-            self.budget.pools.frames.clone(),
+            session.clone(),
+            self.budget.pools.frames.memory.total(),
             self.framing,
             self.options.request_bytes_max,
         )
@@ -448,25 +456,15 @@ impl ListenerState {
                 .options
                 .idle_max
                 .map(|max| max.max(SWEEP_INTERVAL) + SWEEP_INTERVAL);
-            let mut overdue = Vec::new();
-            self.connections.with(|open| {
-                for (pipeline, stream, session) in open.values() {
-                    let pool_sets = [&*self.budget.pools, session.pools()];
-                    let pressure = MemoryPressure {
-                        frames: pool_sets.iter().any(|pools| pools.frames.has_waiters()),
-                        any: pool_sets.iter().any(|pools| pools.has_waiters()),
-                    };
-                    if let Some(deadline) = pipeline.check_deadlines(now, idle_max, pressure) {
-                        overdue.push((deadline, stream.clone()));
-                    }
-                }
-            });
-
-            for (deadline, stream) in overdue {
-                tracing::debug!(peer = %stream.peer_addr(), why = ?deadline, "closed a connection that timed out");
+            let expired = self
+                .connections
+                .with(|open| find_expired(open, &self.budget.pools, now, idle_max));
+            for (connection, deadline) in expired.into_values() {
+                tracing::debug!(peer = %connection.socket.peer_addr(), why = ?deadline, "closed a connection that timed out");
                 self.counters
                     .with(|counters| counters.connections_expired += 1);
-                stream.close();
+                connection.pipeline.abort();
+                connection.socket.close();
             }
         }
     }

@@ -10,7 +10,9 @@
 mod budget;
 #[expect(clippy::module_inception, reason = "the main type of this folder")]
 mod connection;
+mod deadlines;
 mod deferred;
+mod disconnect;
 mod frame_reader;
 mod kept_fetcher;
 mod lender;
@@ -25,10 +27,14 @@ mod pipeline;
 mod push_sender;
 mod quota_wait;
 mod request_timer;
+mod response_memory;
 mod sampler;
 mod service;
 mod session;
 mod slots;
+mod speed;
+mod sweep;
+mod transfer_pool;
 mod urgent_requests;
 
 #[cfg(test)]
@@ -36,13 +42,18 @@ mod connection_test;
 #[cfg(test)]
 mod deadlines_test;
 #[cfg(test)]
+mod disconnect_test;
+#[cfg(test)]
 mod shares_test;
+#[cfg(test)]
+mod slow_clients_test;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tls_test;
 
 pub use budget::ListenerBudget;
+pub(crate) use budget::MemoryPools;
 pub(crate) use frame_reader::{Framing, PrefixMode};
 pub(crate) use kept_fetcher::{FetcherSlot, KeptFetcher, SessionPosition};
 pub use lender::LendingCounters;
@@ -56,8 +67,10 @@ pub use options::ListenerOptions;
 pub(crate) use options::{FRAME_HEAD_BYTES, LOGIN_FRAME_BYTES_MAX};
 pub(crate) use push_sender::PushSender;
 pub(crate) use request_timer::FrameLabels;
+pub use response_memory::ResponseMemory;
 pub(crate) use service::{
     OutOfBandReply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, ServiceSnapshot,
 };
 pub use service::{Reply, Started, Task};
 pub(crate) use session::ClientSession;
+pub(crate) use speed::ClientSpeed;

@@ -40,17 +40,8 @@ pub(crate) const UNPOOLED_UNSENT_BYTES_MAX: u64 = 64 << 10;
 /// a socket busy. One more frame per stream may follow.
 pub(crate) const PUSHED_BYTES_MAX: u64 = 1 << 20;
 
-/// How long a frame may arrive at any rate while other requests wait for frame memory.
-pub(crate) const PRESSURE_FRAME_GRACE: Duration = Duration::from_secs(2);
-/// The minimum rate at which a frame must arrive under memory pressure, after its grace period.
-/// This closes a connection that announces a frame and doesn't send it.
-pub(crate) const PRESSURE_FRAME_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
-
-/// The time allowed for one write to the socket while other requests wait for memory, which unsent
-/// responses hold.
-pub(crate) const PRESSURE_SEND_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// The most bytes in one write to the socket, so that the progress of a large response is visible.
+/// The most bytes in one write to the socket, so that a large response shows progress also on a socket
+/// that doesn't count acknowledged bytes.
 pub(crate) const SEND_BYTES_MAX: u64 = 1 << 20;
 
 /// How often the deadlines of connections are checked. A missed one is noticed at most this much
@@ -60,6 +51,9 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a connection may take to start its queued requests once the node has ended it, as at a
 /// shutdown. It gets another such period to finish them.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a connection still reads and runs requests after its client has disconnected.
+pub(crate) const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a TLS connection waits for its socket to accept the `close_notify` alert.
 pub(crate) const CLOSE_NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -89,15 +83,15 @@ pub struct ListenerOptions {
     /// idle connections open.
     pub idle_max: Option<Duration>,
     /// The total size of the core's memory pools. Three quarters are for request frames. Of the
-    /// rest, three quarters are for outgoing records, and one for decoding and other responses.
+    /// rest, three quarters are for responses, and one for decoding and subscriptions.
     pub memory_bytes: u64,
     /// The most connections on this core. A further one is closed at once, unless it can evict one
     /// of an address or principal that holds more than half.
     pub connections_max: u32,
-    /// The time in which a frame must arrive completely. Each MiB of its length adds one second.
+    /// How far a frame may fall behind the minimum rate of 16 KiB/s before its connection is
+    /// closed, although no other request waits for memory.
     pub frame_wait: Duration,
-    /// The time in which the socket must accept one write of at most 1 MiB. Otherwise the
-    /// connection is closed, because unsent responses hold memory.
+    /// How far a client that reads a response may fall behind that rate.
     pub send_wait: Duration,
     /// The TLS configuration, or `None` for a listener without TLS.
     pub tls: Option<ListenerTls>,

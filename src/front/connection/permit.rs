@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::budget::{ListenerBudget, MemoryPools};
+use super::budget::ListenerBudget;
 use super::limits::{ConnectionCountGuard, CorePlacement};
 use super::options::ListenerOptions;
 use super::pipeline::RequestPipeline;
@@ -118,22 +118,25 @@ impl ConnectionPermit {
         assert!(is_first, "a connection is placed once");
     }
 
-    /// Applies the principal's limits after the login. Returns the connection's memory pools, or
-    /// `None` if the principal has too many connections.
+    /// Applies the principal's limits after the login. Returns false if the principal has too many
+    /// connections.
     ///
     /// Without ACLs, all clients count as one tenant, which may use all of a core's resources.
-    pub(super) fn admit_principal(&self) -> Option<&MemoryPools> {
+    #[must_use]
+    pub(super) fn admit_principal(&self) -> bool {
         let access = &self.options.access;
         if access.is_enforced() {
             let is_limited = access.acl_exemption(&self.session.identity()).is_none();
             if is_limited && let Some(limiter) = &self.budget.limiter {
-                let guard = limiter.admit_principal(self.session.principal())?;
+                let Some(guard) = limiter.admit_principal(self.session.principal()) else {
+                    return false;
+                };
                 self.counts.principal_guard.get_or_init(|| Arc::new(guard));
             }
 
             self.apply_principal_shares();
         }
-        Some(self.session.pools())
+        true
     }
 
     /// Restricts the connection to its principal's shares of this core's slots and memory.

@@ -12,9 +12,9 @@ use std::time::Duration;
 use corelog_base::Monotonic;
 use corelog_rt::Shared;
 
+use super::deadlines::{ConnectionDeadlines, Direction, MissedDeadline};
 use super::options::{
-    ListenerOptions, PRESSURE_FRAME_BYTES_PER_SECOND_MIN, PRESSURE_FRAME_GRACE,
-    PRESSURE_SEND_WAIT_MAX, PUSHED_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, UNPOOLED_UNSENT_BYTES_MAX,
+    ListenerOptions, PUSHED_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX, UNPOOLED_UNSENT_BYTES_MAX,
     UNSENT_BYTES_MAX,
 };
 use super::service::{Reply, RequestFrame, ResponseFrame, Task};
@@ -22,8 +22,8 @@ use super::service::{Reply, RequestFrame, ResponseFrame, Task};
 /// The reason why a connection ends, which decides whether its remaining responses are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CloseReason {
-    /// The client has disconnected, or the connection is unusable. Remaining responses are
-    /// discarded.
+    /// The client has disconnected, or the connection is unusable. The requests that have arrived
+    /// still take effect, and their responses are discarded.
     Disconnected,
     /// The node closes the connection in an orderly way, such as at shutdown. Started requests are
     /// still answered.
@@ -41,6 +41,10 @@ pub(crate) enum WriteItem {
 /// The requests and responses of one connection, by stage.
 #[derive(Default)]
 struct PipelineState {
+    /// The pool memory of the frame that is arriving.
+    arriving_bytes: u64,
+    /// Whether the read loop has ended, so that no further request is queued.
+    has_stopped_reading: bool,
     /// The requests that were read and have not started.
     queued: VecDeque<RequestFrame>,
     /// The concurrent requests in order, each with the size of its frame. The oldest is removed
@@ -73,38 +77,13 @@ struct PipelineState {
     /// Whether the node has ended the connection, so that no request waits for its quota any
     /// longer.
     is_closed_by_node: bool,
+    /// The time until which the connection is throttled, and starts no request.
+    muted_until: Monotonic,
     deadlines: ConnectionDeadlines,
     /// Wakes the connection's task. One waker is enough, because all loops run in that task.
     waker: Option<Waker>,
     /// Whether a loop waits for a later loop to make progress, which must then wake the task.
     is_blocked: bool,
-}
-
-/// The timestamps from which the periodic sweep decides whether a connection has timed out.
-#[derive(Default)]
-struct ConnectionDeadlines {
-    /// The time of the last request or response.
-    last_active: Monotonic,
-    /// The time by which the partly received frame must be complete, or `None` without such a
-    /// frame.
-    frame_deadline: Option<Monotonic>,
-    /// The time at which the current frame began to arrive.
-    frame_started_at: Monotonic,
-    /// The bytes of the current frame that have arrived since its deadline started.
-    frame_received_bytes: u64,
-    /// Whether the frame's deadline is suspended, because the frame waits for memory or for its
-    /// quota.
-    is_frame_suspended: bool,
-    /// The time at which the current write to the socket began, or `None` without one.
-    send_started_at: Option<Monotonic>,
-    /// The time until which the connection is throttled, and starts no request.
-    muted_until: Monotonic,
-    /// The time of the last sweep. The loops use it instead of reading the clock.
-    now: Monotonic,
-    /// The time allowed for receiving a frame: [`ListenerOptions::frame_wait`].
-    frame_wait: Duration,
-    /// The time allowed for one write to the socket: [`ListenerOptions::send_wait`].
-    send_wait: Duration,
 }
 
 /// Keeps one connection's requests in order from reading to sending, and tracks its deadlines.
@@ -113,38 +92,11 @@ struct ConnectionDeadlines {
 #[derive(Clone)]
 pub(crate) struct RequestPipeline(Shared<PipelineState>);
 
-/// Which memory pools have waiting requests. Slow connections get shorter deadlines then.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct MemoryPressure {
-    /// Whether a request waits for frame memory.
-    pub(crate) frames: bool,
-    /// Whether a request waits for any pool. A slow receiver can block each of them, through its
-    /// unsent responses and the requests behind those.
-    pub(crate) any: bool,
-}
-
-/// The deadline that a connection has missed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum MissedDeadline {
-    /// A request frame did not arrive completely in time.
-    Frame,
-    /// The client did not read its responses in time.
-    Send,
-    /// The connection had no requests for longer than the idle timeout.
-    Idle,
-}
-
 impl RequestPipeline {
     /// Creates the empty pipeline of a connection that was accepted at `now`.
     pub(crate) fn new(now: Monotonic, options: &ListenerOptions) -> Self {
         Self(Shared::new(PipelineState {
-            deadlines: ConnectionDeadlines {
-                last_active: now,
-                now,
-                frame_wait: options.frame_wait,
-                send_wait: options.send_wait,
-                ..ConnectionDeadlines::default()
-            },
+            deadlines: ConnectionDeadlines::new(now, options),
             ..PipelineState::default()
         }))
     }
@@ -207,107 +159,66 @@ impl RequestPipeline {
         })
     }
 
-    // Deadlines. The sweep runs once per second, so they are accurate to about two seconds.
+    // Deadlines.
 
-    /// Starts or extends the deadline for a partly received frame. `bytes` is the frame's length,
-    /// or 0 if that is not known yet.
-    pub(crate) fn start_frame_deadline(&self, bytes: u64) {
-        self.0.with(|state| {
-            // A large frame gets one more second per MiB.
-            let wait = state.deadlines.frame_wait + Duration::from_secs(bytes >> 20);
-            if state.deadlines.frame_deadline.is_none() {
-                state.deadlines.frame_started_at = state.deadlines.now;
-                state.deadlines.frame_received_bytes = 0;
-            }
-
-            // Count from the first byte, so that a client gains no time by sending the length
-            // slowly.
-            let deadline = state.deadlines.frame_started_at + wait;
-            let previous = state.deadlines.frame_deadline.unwrap_or(deadline);
-            state.deadlines.frame_deadline = Some(previous.max(deadline));
-        });
+    /// Calls `visit` with the connection's deadlines.
+    pub(super) fn with_deadlines<O>(&self, visit: impl FnOnce(&mut ConnectionDeadlines) -> O) -> O {
+        self.0.with(|state| visit(&mut state.deadlines))
     }
 
     /// Suspends or resumes the current frame's deadline. It is suspended while the frame waits for
     /// memory or for its quota.
     pub(crate) fn set_frame_suspended(&self, is_suspended: bool) {
-        self.0
-            .with(|state| state.deadlines.is_frame_suspended = is_suspended);
-    }
-
-    /// Records that more bytes of the current frame have arrived.
-    pub(crate) fn record_frame_progress(&self, bytes: u64) {
-        self.0
-            .with(|state| state.deadlines.frame_received_bytes += bytes);
-    }
-
-    /// Clears the deadline of a frame that is now complete, and resets the idle timer.
-    pub(crate) fn clear_frame_deadline(&self) {
-        self.0.with(|state| {
-            state.deadlines.frame_deadline = None;
-            state.deadlines.last_active = state.deadlines.now;
-        });
-    }
-
-    /// Starts the deadline for a write to the socket.
-    pub(crate) fn start_send_deadline(&self) {
-        self.0.with(|state| {
-            state.deadlines.send_started_at = Some(state.deadlines.now);
-        });
-    }
-
-    /// Clears the deadline of a completed write, and resets the idle timer.
-    pub(crate) fn clear_send_deadline(&self) {
-        self.0.with(|state| {
-            state.deadlines.send_started_at = None;
-            state.deadlines.last_active = state.deadlines.now;
-        });
-    }
-
-    /// Advances the connection's clock to `now`, and returns the deadline that it has missed, if
-    /// any.
-    pub(crate) fn check_deadlines(
-        &self,
-        now: Monotonic,
-        idle_max: Option<Duration>,
-        pressure: MemoryPressure,
-    ) -> Option<MissedDeadline> {
-        self.0.with(|state| {
-            state.deadlines.advance_to(now);
-
-            if state.deadlines.is_frame_overdue(pressure.frames) {
-                return Some(MissedDeadline::Frame);
-            }
-            if state.deadlines.is_send_overdue(pressure.any) {
-                return Some(MissedDeadline::Send);
-            }
-
-            let idle = now.since(state.deadlines.last_active);
-            let is_idle = state.in_flight() == 0 && idle_max.is_some_and(|max| idle >= max);
-            if is_idle {
-                Some(MissedDeadline::Idle)
-            } else {
-                None
-            }
-        })
+        self.with_deadlines(|deadlines| deadlines.set_frame_suspended(is_suspended));
     }
 
     /// Resets the idle timer, so that a connection that waits for a quota is not closed as idle.
     pub(crate) fn reset_idle_timer(&self) {
-        self.0
-            .with(|state| state.deadlines.last_active = state.deadlines.now);
+        self.with_deadlines(ConnectionDeadlines::reset_idle_timer);
+    }
+
+    /// Records how much pool memory the frame holds that is arriving.
+    pub(super) fn set_arriving_bytes(&self, bytes: u64) {
+        self.0.with(|state| state.arriving_bytes = bytes);
+    }
+
+    /// Returns the deadline that the connection had missed at the last sweep, if any.
+    pub(super) fn missed_deadline(&self, idle_max: Option<Duration>) -> Option<MissedDeadline> {
+        self.0.with(|state| {
+            if let Some(direction) = state.deadlines.overdue_direction() {
+                return Some(MissedDeadline::TooSlow(direction));
+            }
+
+            let idle_time = state.deadlines.idle_time();
+            let is_idle = state.in_flight() == 0 && idle_max.is_some_and(|max| idle_time >= max);
+            is_idle.then_some(MissedDeadline::Idle)
+        })
+    }
+
+    /// Returns the pool memory that waits for the client in this direction, or 0 if the client
+    /// keeps the minimum rate.
+    pub(super) fn bytes_held_below_minimum_rate(&self, direction: Direction) -> u64 {
+        self.0.with(|state| {
+            if !state.deadlines.is_below_minimum_rate(direction) {
+                return 0;
+            }
+            match direction {
+                Direction::Receive => state.arriving_bytes,
+                Direction::Send => state.unsent_bytes - state.unpooled_unsent_bytes,
+            }
+        })
     }
 
     /// Returns the time until which a response has throttled the connection, or zero if none has.
     pub(crate) fn muted_until(&self) -> Monotonic {
-        self.0.with(|state| state.deadlines.muted_until)
+        self.0.with(|state| state.muted_until)
     }
 
     /// Throttles the connection: no request starts before `until`. Never shortens an earlier
     /// throttle.
     pub(crate) fn mute(&self, until: Monotonic) {
         self.0.with(|state| {
-            state.deadlines.muted_until = state.deadlines.muted_until.max(until);
+            state.muted_until = state.muted_until.max(until);
         });
     }
 
@@ -323,6 +234,11 @@ impl RequestPipeline {
     /// memory while it is queued behind a long poll.
     pub(crate) fn wait_for_empty_queue(&self) -> impl Future<Output = ()> {
         self.wait_for_downstream(|state| state.queued.is_empty() && !state.has_current)
+    }
+
+    /// Waits until a new request would start without waiting for the client to read responses.
+    pub(crate) fn wait_for_send_capacity(&self) -> impl Future<Output = ()> {
+        self.wait_for_downstream(PipelineState::has_send_capacity)
     }
 
     /// Waits until the frames of the running requests total at most `bytes_max`.
@@ -347,14 +263,15 @@ impl RequestPipeline {
     }
 
     /// Dequeues the next request, once the unsent responses are below their limits, and makes it
-    /// the current request. Returns `None` when the connection has ended and the queue is empty.
+    /// the current request. Returns `None` when reading has stopped and the queue is empty.
     pub(crate) fn next_request(&self) -> impl Future<Output = Option<RequestFrame>> {
         self.wait_for(|state| {
             debug_assert!(!state.has_current, "requests start one at a time");
 
-            let is_full = state.unsent_bytes >= UNSENT_BYTES_MAX
-                || state.unpooled_unsent_bytes >= UNPOOLED_UNSENT_BYTES_MAX;
-            if is_full && state.close_reason.is_none() {
+            // A pooled frame had capacity before it was read. It starts now, or it would hold
+            // shared memory for as long as the client doesn't read.
+            let is_pooled = state.queued.front().is_some_and(|frame| frame.is_pooled);
+            if !is_pooled && !state.has_send_capacity() {
                 state.is_blocked = true;
                 return None;
             }
@@ -365,7 +282,7 @@ impl RequestPipeline {
                     state.current_bytes = frame.bytes.len() as u64;
                     Some(Some(frame))
                 }
-                None if state.close_reason.is_some() => Some(None),
+                None if state.has_stopped_reading => Some(None),
                 None => None,
             }
         })
@@ -492,8 +409,16 @@ impl RequestPipeline {
         });
     }
 
-    /// Ends the connection at once, because a new connection takes its slot.
-    pub(crate) fn evict(&self) {
+    /// Records that no further request is read.
+    pub(crate) fn stop_reading(&self) {
+        self.update_and_wake(|state| {
+            state.has_stopped_reading = true;
+            state.deadlines.finish_frame();
+        });
+    }
+
+    /// Ends the connection at once, such as when it has timed out, or a new one takes its slot.
+    pub(crate) fn abort(&self) {
         self.update_and_wake(|state| {
             state.close_reason = Some(CloseReason::Disconnected);
             state.is_closed_by_node = true;
@@ -525,43 +450,6 @@ impl RequestPipeline {
     }
 }
 
-impl ConnectionDeadlines {
-    /// Sets the clock to `now`. A suspended frame's deadline moves by the elapsed time.
-    fn advance_to(&mut self, now: Monotonic) {
-        if self.is_frame_suspended {
-            let elapsed = now.since(self.now);
-            self.frame_started_at = self.frame_started_at + elapsed;
-            self.frame_deadline = self.frame_deadline.map(|deadline| deadline + elapsed);
-        }
-        self.now = now;
-    }
-
-    /// Returns whether the current frame has missed its deadline. Under memory pressure, it must
-    /// also arrive at a minimum rate.
-    fn is_frame_overdue(&self, is_under_pressure: bool) -> bool {
-        let Some(deadline) = self.frame_deadline else {
-            return false;
-        };
-
-        let elapsed = self.now.since(self.frame_started_at);
-        let bytes_min = elapsed.as_secs() * PRESSURE_FRAME_BYTES_PER_SECOND_MIN;
-        let is_stalled = elapsed >= PRESSURE_FRAME_GRACE && self.frame_received_bytes < bytes_min;
-        deadline <= self.now || (is_under_pressure && is_stalled)
-    }
-
-    /// Returns whether the current write has taken too long. The limit is shorter under memory
-    /// pressure.
-    fn is_send_overdue(&self, is_under_pressure: bool) -> bool {
-        let wait = if is_under_pressure {
-            self.send_wait.min(PRESSURE_SEND_WAIT_MAX)
-        } else {
-            self.send_wait
-        };
-        self.send_started_at
-            .is_some_and(|started_at| self.now.since(started_at) >= wait)
-    }
-}
-
 impl PipelineState {
     /// Returns the number of requests in all stages. The responses that are being sent count as
     /// one.
@@ -583,9 +471,17 @@ impl PipelineState {
         self.in_flight() < REQUESTS_IN_FLIGHT_MAX && self.unsent_bytes < UNSENT_BYTES_MAX
     }
 
+    /// Returns whether the unsent responses allow another request to start.
+    fn has_send_capacity(&self) -> bool {
+        let is_full = self.unsent_bytes >= UNSENT_BYTES_MAX
+            || self.unpooled_unsent_bytes >= UNPOOLED_UNSENT_BYTES_MAX;
+        !is_full || self.close_reason.is_some()
+    }
+
     /// Queues a reply for the write loop, and accounts for its size.
     fn queue_reply(&mut self, reply: Reply) {
         match reply {
+            Reply::Send(_) if self.close_reason == Some(CloseReason::Disconnected) => {}
             Reply::Send(response) => {
                 self.unsent_bytes += response.bytes();
                 self.unpooled_unsent_bytes += response.unpooled_bytes();

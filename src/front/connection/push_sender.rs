@@ -14,6 +14,11 @@ impl PushSender {
         self.0.wait_for_push_capacity().await;
     }
 
+    /// Waits until the exclusive requests that were read so far have finished.
+    pub(crate) async fn wait_for_queued_requests(&self) {
+        self.0.wait_for_empty_queue().await;
+    }
+
     /// Queues a response after those that are already finished.
     pub(crate) fn push(&self, response: ResponseFrame) {
         self.0.push_out_of_band(Reply::Send(response));

@@ -110,18 +110,12 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Attaches a memory reservation to the response, to be released once the response is sent. The
-    /// part that exceeds the response's size is released now.
-    pub fn holding(self, mut credit: Credit) -> Reply {
-        match self {
-            // Keep a reservation that the handler has attached itself.
-            Reply::Send(mut response) if response.credit.is_none() => {
-                credit.shrink_to(response.bytes());
-                response.credit = Some(credit);
-                Reply::Send(response)
-            }
-            other => other,
+    /// Lets the response [hold](ResponseFrame::hold) a reservation, if there is a response.
+    pub(crate) fn holding(mut self, credit: Credit) -> Reply {
+        if let Reply::Send(response) = &mut self {
+            response.hold(credit);
         }
+        self
     }
 }
 
@@ -136,18 +130,22 @@ pub struct ResponseFrame {
 }
 
 impl ResponseFrame {
+    /// Attaches a reservation from the pool for responses, to be released once the response is
+    /// sent. The part that exceeds the response's size is released now.
+    pub(crate) fn hold(&mut self, mut credit: Credit) {
+        credit.shrink_to(self.bytes());
+        self.credit = Some(credit);
+    }
+
     /// Returns the size of the whole frame.
     pub(crate) fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.len() as u64).sum()
     }
 
-    /// Returns the bytes that no memory pool accounts for: 0 with a reservation, and otherwise the
-    /// whole size.
+    /// Returns the bytes that no memory pool accounts for.
     pub(crate) fn unpooled_bytes(&self) -> u64 {
-        match self.credit {
-            Some(_) => 0,
-            None => self.bytes(),
-        }
+        let pooled_bytes = self.credit.as_ref().map_or(0, Credit::amount);
+        self.bytes().saturating_sub(pooled_bytes)
     }
 }
 
@@ -172,18 +170,25 @@ pub(crate) trait RequestService: 'static {
         Duration::ZERO
     }
 
-    /// Returns whether the client waits for a response to this request. Called only for
-    /// [`RequestOrdering::Concurrent`].
+    /// Returns whether the client waits for a response to this request.
     fn expects_response(&self, _frame: &[u8]) -> bool {
         true
     }
 
+    /// Returns whether a request with [`RequestOrdering::Exclusive`] can change anything, and so
+    /// must run although its client has disconnected.
+    fn has_effect(&self, frame: &[u8]) -> bool;
+
     /// Charges a starting request to its client's quotas.
     fn charge_quotas(&self, _frame: &[u8]) {}
 
-    /// Starts a request. The future may be dropped when the client disconnects, except that a
-    /// request with [`RequestOrdering::Concurrent`] continues. That one is only dropped some
-    /// seconds after the node has ended the connection, and may then have been executed in part.
+    /// Starts a request. The future may be dropped, and may then have been executed in part:
+    ///
+    /// | request | dropped |
+    /// |---|---|
+    /// | concurrent | some seconds after the node has ended the connection |
+    /// | exclusive, with an effect | when the node ends it, or some seconds after a disconnect |
+    /// | exclusive, without an effect | as soon as either side ends it |
     ///
     /// While the session [has deferred requests](super::ClientSession::has_deferred_requests), a
     /// concurrent request must not be submitted before it has returned [`Started::Deferred`].
@@ -193,6 +198,12 @@ pub(crate) trait RequestService: 'static {
     /// streams has no such requests.
     fn handle_out_of_band(&self, _frame: RequestFrame, _sender: PushSender) -> OutOfBandReply {
         OutOfBandReply::Done(Reply::Close)
+    }
+
+    /// Completes once all out-of-band requests so far have been submitted, so that they take effect
+    /// even if their futures are dropped.
+    fn out_of_band_submitted(&self) -> Task<()> {
+        Box::pin(ready(()))
     }
 
     /// Returns the framing of the next frame while the client still has to log in. Such frames are

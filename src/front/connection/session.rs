@@ -6,13 +6,18 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use corelog_base::Principal;
+use corelog_base::{Monotonic, Principal};
+use corelog_broker::RecordMemory;
+use corelog_coordinator::ClientConnection;
 use corelog_metrics::GROUP_NAME_BYTES_MAX;
+use corelog_rt::{BoxFuture, Credit, Runtime};
 use corelog_tls::rustls::pki_types::CertificateDer;
 
 use super::budget::MemoryPools;
+use super::disconnect::Disconnect;
 use super::kept_fetcher::FetcherSlot;
 use super::lender::RecentBytes;
+use super::speed::{ClientSpeed, SpeedGauge};
 use super::urgent_requests::UrgentRequests;
 use crate::access::{ClientIdentity, GrantCache, LoginCredential};
 use crate::quota::QuotaAccount;
@@ -29,8 +34,7 @@ pub struct ClientSession(Rc<ClientSessionState>);
 
 /// The state that the clones of a [`ClientSession`] share.
 struct ClientSessionState {
-    /// The client's address.
-    peer: SocketAddr,
+    transport: Transport,
     /// The memory pools of the whole core.
     core_pools: Rc<MemoryPools>,
     /// The principal's share of the core's pools. Set after the login if ACLs are enforced.
@@ -54,6 +58,21 @@ struct ClientSessionState {
     lending: ConnectionLending,
 }
 
+/// The facts about a connection itself, whoever its client is.
+struct Transport {
+    /// Supplies the clock.
+    rt: Runtime,
+    /// The client's address.
+    peer: SocketAddr,
+    /// The time at which the node accepted the connection, on whichever core.
+    accepted_at: Monotonic,
+    disconnect: Disconnect,
+    /// How fast the client reads large responses.
+    read_speed: SpeedGauge,
+    /// Whether a commit was refused, because its member has committed on a later connection.
+    is_superseded: Cell<bool>,
+}
+
 /// The state of a connection that lends the checks of its batches to other cores.
 #[derive(Default)]
 struct ConnectionLending {
@@ -69,6 +88,7 @@ struct ConnectionLending {
 /// fetches, because a connection moves before the first.
 pub(super) struct SessionSnapshot {
     identity: ClientIdentity,
+    accepted_at: Monotonic,
     certificates: OnceCell<Vec<CertificateDer<'static>>>,
     account: QuotaAccount,
     groups: Vec<String>,
@@ -80,9 +100,16 @@ pub(super) struct SessionSnapshot {
 
 impl ClientSession {
     /// Creates the session of a new, still anonymous connection.
-    pub(crate) fn new(peer: SocketAddr, core_pools: Rc<MemoryPools>) -> Self {
+    pub(crate) fn new(rt: &Runtime, peer: SocketAddr, core_pools: Rc<MemoryPools>) -> Self {
         Self(Rc::new(ClientSessionState {
-            peer,
+            transport: Transport {
+                rt: rt.clone(),
+                peer,
+                accepted_at: rt.now(),
+                disconnect: Disconnect::default(),
+                read_speed: SpeedGauge::default(),
+                is_superseded: Cell::new(false),
+            },
             core_pools,
             principal_pools: OnceCell::new(),
             certificates: OnceCell::new(),
@@ -100,10 +127,15 @@ impl ClientSession {
     }
 
     /// Continues the session of a connection from another core, with this core's memory.
-    pub(super) fn from_snapshot(snapshot: SessionSnapshot, core_pools: Rc<MemoryPools>) -> Self {
-        let mut session = Self::new(snapshot.identity.address, core_pools);
+    pub(super) fn from_snapshot(
+        rt: &Runtime,
+        snapshot: SessionSnapshot,
+        core_pools: Rc<MemoryPools>,
+    ) -> Self {
+        let mut session = Self::new(rt, snapshot.identity.address, core_pools);
         let state = Rc::get_mut(&mut session.0).expect("a new session has no clone");
 
+        state.transport.accepted_at = snapshot.accepted_at;
         state.principal = RefCell::new(snapshot.identity.principal);
         state.is_node = Cell::new(snapshot.identity.is_node);
         state.certificates = snapshot.certificates;
@@ -119,6 +151,7 @@ impl ClientSession {
     pub(super) fn snapshot(&self) -> SessionSnapshot {
         SessionSnapshot {
             identity: self.identity(),
+            accepted_at: self.0.transport.accepted_at,
             certificates: self.0.certificates.clone(),
             account: self.0.account.snapshot(),
             groups: self.groups(),
@@ -150,7 +183,36 @@ impl ClientSession {
 
     /// Returns the client's address.
     pub(crate) fn peer(&self) -> SocketAddr {
-        self.0.peer
+        self.0.transport.peer
+    }
+
+    /// Returns the record of the client's disconnect, for which a request can wait.
+    pub(crate) fn disconnect(&self) -> &Disconnect {
+        &self.0.transport.disconnect
+    }
+
+    /// Returns the times by which a coordinator orders this connection's requests among others.
+    pub(crate) fn connection(&self) -> ClientConnection {
+        ClientConnection {
+            accepted_at: self.0.transport.accepted_at,
+            closed_at: self.disconnect().time(),
+        }
+    }
+
+    /// Records that a commit was refused in favour of a later connection. Returns whether that has
+    /// happened before.
+    pub(crate) fn mark_superseded(&self) -> bool {
+        self.0.transport.is_superseded.replace(true)
+    }
+
+    /// Returns the gauge that times the large responses to this client.
+    pub(super) fn read_speed_gauge(&self) -> &SpeedGauge {
+        &self.0.transport.read_speed
+    }
+
+    /// Returns how fast the client is expected to read its next response.
+    fn read_speed(&self) -> ClientSpeed {
+        self.read_speed_gauge().speed(|| self.0.transport.rt.now())
     }
 
     /// Returns the certificate chain that the client has presented, and whose key it has. A
@@ -250,7 +312,7 @@ impl ClientSession {
     pub fn identity(&self) -> ClientIdentity {
         ClientIdentity {
             principal: self.principal(),
-            address: self.0.peer,
+            address: self.0.transport.peer,
             is_node: self.0.is_node.get(),
         }
     }
@@ -258,5 +320,21 @@ impl ClientSession {
     /// Calls `access` with the connection's cache of allowed actions.
     pub(crate) fn with_grants<O>(&self, access: impl FnOnce(&mut GrantCache) -> O) -> O {
         access(&mut self.0.grants.borrow_mut())
+    }
+}
+
+impl RecordMemory for ClientSession {
+    fn try_reserve_spare(&self, bytes: u64) -> Option<Credit> {
+        let pool = &self.pools().responses;
+        pool.try_reserve_spare(self.read_speed(), bytes)
+    }
+
+    fn try_reserve(&self, bytes: u64) -> Option<Credit> {
+        let pool = &self.pools().responses;
+        pool.try_reserve(self.read_speed(), bytes)
+    }
+
+    fn reserve(&self, bytes: u64) -> BoxFuture<'_, Credit> {
+        Box::pin(self.pools().responses.reserve(self.read_speed(), bytes))
     }
 }

@@ -85,7 +85,7 @@ impl ConnectionSlots {
         let Some(evicted) = self.0.with(|state| state.evict_for(address)) else {
             return SlotAdmission::Refused;
         };
-        evicted.pipeline.evict();
+        evicted.pipeline.abort();
         SlotAdmission::Evicted(self.occupy(address, pipeline), evicted.address)
     }
 

@@ -156,6 +156,8 @@ struct MemoryPipe {
     client_closed: bool,
     server_closed: bool,
     to_client: Vec<u8>,
+    /// The number of bytes that the client has accepted so far.
+    delivered_bytes: u64,
     /// The number of writes by the server.
     send_count: usize,
     /// How many more bytes the client accepts, or `None` for no limit.
@@ -261,7 +263,7 @@ impl Stream for MemoryStream {
     fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> + 'static {
         let pipe = self.0.clone();
         pipe.with(|pipe| pipe.send_count += 1);
-        let mut unsent: VecDeque<u8> = parts.concat().into();
+        let mut unsent = Bytes::from(parts.concat());
 
         poll_fn(move |cx| {
             pipe.with(|pipe| {
@@ -270,7 +272,8 @@ impl Stream for MemoryStream {
                 }
 
                 let writable = pipe.receive_window.unwrap_or(usize::MAX).min(unsent.len());
-                pipe.to_client.extend(unsent.drain(..writable));
+                pipe.to_client.extend_from_slice(&unsent.split_to(writable));
+                pipe.delivered_bytes += writable as u64;
                 if let Some(window) = &mut pipe.receive_window {
                     *window -= writable;
                 }
@@ -282,6 +285,10 @@ impl Stream for MemoryStream {
                 Poll::Pending
             })
         })
+    }
+
+    fn acknowledged_bytes(&self) -> Option<u64> {
+        Some(self.0.with(|pipe| pipe.delivered_bytes))
     }
 
     fn close(&self) {

@@ -28,6 +28,10 @@ impl RequestService for WhoAmIService {
         RequestOrdering::Exclusive
     }
 
+    fn has_effect(&self, _: &[u8]) -> bool {
+        false
+    }
+
     fn start(&self, _: RequestFrame) -> Task<Started> {
         let text = format!("{} {}", self.0.principal(), self.0.certificates().len());
         let response = ResponseFrame {

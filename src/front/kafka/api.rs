@@ -100,22 +100,63 @@ impl ApiSpec {
     }
 }
 
+/// Whether the requests of this API change nothing. Such a request is dropped if its client
+/// disconnects.
+pub(super) fn is_read_only(api: ApiKey) -> bool {
+    matches!(
+        api,
+        ApiKey::Fetch
+            | ApiKey::ApiVersions
+            | ApiKey::FindCoordinator
+            | ApiKey::ListOffsets
+            | ApiKey::OffsetFetch
+            | ApiKey::OffsetForLeaderEpoch
+            | ApiKey::ConsumerGroupDescribe
+            | ApiKey::DescribeAcls
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeConfigs
+            | ApiKey::DescribeGroups
+            | ApiKey::DescribeLogDirs
+            | ApiKey::DescribeProducers
+            | ApiKey::DescribeQuorum
+            | ApiKey::DescribeShareGroupOffsets
+            | ApiKey::DescribeTier
+            | ApiKey::DescribeTopicPartitions
+            | ApiKey::DescribeTransactions
+            | ApiKey::DescribeUserScramCredentials
+            | ApiKey::ListConfigResources
+            | ApiKey::ListGroups
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::ListTransactions
+            | ApiKey::ShareGroupDescribe
+            | ApiKey::StreamsGroupDescribe
+    )
+}
+
 /// Builds an [`ApiSpec::start`] from an async function that returns the complete reply.
 ///
-/// The optional `after` step runs first, before the handler's memory is reserved.
+/// The optional `after` step runs first, before the handler's memory is reserved. The handler of a
+/// read-only API runs twice if its response has to wait for memory.
 #[macro_export]
 macro_rules! handler {
     ($handler:path $(, after $first:path)?) => {
         |mut call| {
             Box::pin(async move {
                 $($first(&call).await;)?
-                let credit = call.admit().await;
-                // A handler that waits for long changes the call, to release its memory.
-                let call = &mut call;
-                $crate::Started::Done(match $handler(call).await {
-                    Ok(reply) => reply.holding(credit),
-                    Err(malformed) => call.refuse(&malformed),
-                })
+                let mut memory = call.response_memory().await;
+                loop {
+                    let credit = call.admit().await;
+                    // A handler that waits for long changes the call, to release its memory.
+                    let call = &mut call;
+                    let reply = $handler(call).await;
+                    let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
+                    drop(credit);
+
+                    if let Some(reply) = memory.attach(&call.session, reply).await {
+                        return $crate::Started::Done(reply);
+                    }
+                }
             })
         }
     };

@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use corelog_broker::sample::RequestTiming;
 use corelog_rt::{Credit, Shared};
-use corelog_wire::kafka::{Encoder, Message, RequestHeader};
+use corelog_wire::kafka::{ApiKey, Encoder, Message, RequestHeader};
 
-use super::api::{ApiSpec, MemoryEstimate};
+use super::api::{ApiSpec, MemoryEstimate, is_read_only};
 use super::context::KafkaContext;
 use super::quotas;
 use super::refused_batches::RefusedBatches;
-use crate::connection::{ApiId, ClientSession, Reply, RequestFrame, ResponseFrame};
+use crate::connection::{ApiId, ClientSession, Reply, RequestFrame, ResponseFrame, ResponseMemory};
 pub use crate::operation::ApiError;
 use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
 
@@ -128,7 +128,7 @@ impl KafkaCall {
             credit: &mut self.frame_credit,
             is_pooled: self.is_frame_pooled,
         };
-        WaitLimit::for_request(frame, decoded, &self.session.pools().streams)
+        WaitLimit::for_request(frame, decoded, self.session.pools())
     }
 
     /// Frees the body and the frame's reservation, before a long wait that needs only the header.
@@ -156,6 +156,22 @@ impl KafkaCall {
             MemoryEstimate::Handler => 0,
         };
         self.session.pools().take_work(bytes).await
+    }
+
+    /// Begins the search for the memory of this request's response.
+    pub async fn response_memory(&self) -> ResponseMemory {
+        // Metadata may create topics, but a repetition creates none again.
+        if is_read_only(self.api.key) || self.api.key == ApiKey::Metadata {
+            return ResponseMemory::for_repeatable_request();
+        }
+
+        // The response to a change is about as large as its request. A request that reserves
+        // nothing for decoding may wait for long, so it reserves nothing here either.
+        let expected_bytes = match self.api.estimate {
+            MemoryEstimate::Frames(0) => 0,
+            _ => self.frame.len() as u64,
+        };
+        ResponseMemory::for_single_run(&self.session, expected_bytes).await
     }
 
     /// Estimates the size of a response that lists all partitions of the cluster.

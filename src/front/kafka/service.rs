@@ -8,13 +8,14 @@ use std::time::Duration;
 use corelog_rt::Shared;
 use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
 
+use super::api::is_read_only;
 use super::call::{KafkaCall, ParsedHeader};
 use super::context::KafkaContext;
 use super::refused_batches::RefusedBatches;
 use super::{handlers, quotas};
 use crate::connection::{
     ClientSession, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
-    ServiceSnapshot, Started, Task,
+    ResponseMemory, ServiceSnapshot, Started, Task,
 };
 use crate::operation::{ConnectionThrottle, CutOffLookups};
 
@@ -140,11 +141,17 @@ fn start_if_allowed(call: KafkaCall) -> Task<Started> {
     };
 
     Box::pin(async move {
-        let credit = call.admit().await;
-        Started::Done(match refusal(&call, &denied.to_string()) {
-            Ok(reply) => reply.holding(credit),
-            Err(malformed) => call.refuse(&malformed),
-        })
+        let mut memory = ResponseMemory::for_repeatable_request();
+        loop {
+            let credit = call.admit().await;
+            let reply = refusal(&call, &denied.to_string());
+            let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
+            drop(credit);
+
+            if let Some(reply) = memory.attach(&call.session, reply).await {
+                return Started::Done(reply);
+            }
+        }
     })
 }
 
@@ -175,6 +182,11 @@ impl RequestService for KafkaService {
 
     fn expects_response(&self, frame: &[u8]) -> bool {
         quotas::produce_acks(frame) != Some(0)
+    }
+
+    fn has_effect(&self, frame: &[u8]) -> bool {
+        let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
+        !key.and_then(ApiKey::from_number).is_some_and(is_read_only)
     }
 
     fn charge_quotas(&self, frame: &[u8]) {

@@ -96,6 +96,10 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
         self.handlers.expects_response(frame)
     }
 
+    fn has_effect(&self, frame: &[u8]) -> bool {
+        self.login.has_logged_in() && self.handlers.has_effect(frame)
+    }
+
     fn charge_quotas(&self, frame: &[u8]) {
         if self.login.has_logged_in() {
             self.handlers.charge_quotas(frame);
@@ -121,6 +125,10 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
 
         self.login.reject_unauthenticated();
         OutOfBandReply::Done(Reply::Close)
+    }
+
+    fn out_of_band_submitted(&self) -> Task<()> {
+        self.handlers.out_of_band_submitted()
     }
 
     fn login_framing(&self) -> Task<Option<Framing>> {

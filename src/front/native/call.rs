@@ -13,7 +13,7 @@ use super::context::NativeContext;
 use super::listener::request_limits;
 use super::required_acls;
 use crate::access::RequiredAcls;
-use crate::connection::{ClientSession, Reply, RequestFrame, ResponseFrame};
+use crate::connection::{ClientSession, Reply, RequestFrame, ResponseFrame, ResponseMemory};
 use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
 
 /// The error for a request that violates the native protocol. The connection is closed.
@@ -110,6 +110,19 @@ impl NativeCall {
         self.session.pools().take_work(bytes).await
     }
 
+    /// Begins the search for the memory of this request's response.
+    pub(super) async fn response_memory(&self) -> ResponseMemory {
+        match Api::from_number(self.header.api) {
+            // A fetch has charged its quota, and reserves the memory for its records itself.
+            Some(Api::Fetch) => ResponseMemory::for_single_run(&self.session, 0).await,
+            Some(api) if is_read_only(api) || matches!(api, Api::Hello | Api::Metadata) => {
+                ResponseMemory::for_repeatable_request()
+            }
+            // The response to a change is smaller than its request.
+            _ => ResponseMemory::for_single_run(&self.session, self.frame_bytes()).await,
+        }
+    }
+
     /// Prepares the request for a long wait for records. `decoded` is the reservation from
     /// [`NativeCall::reserve_memory`].
     pub(super) fn prepare_wait(&mut self, decoded: Credit) -> WaitLimit {
@@ -117,7 +130,7 @@ impl NativeCall {
             credit: &mut self.credit,
             is_pooled: self.is_frame_pooled,
         };
-        WaitLimit::for_request(frame, decoded, &self.session.pools().streams)
+        WaitLimit::for_request(frame, decoded, self.session.pools())
     }
 
     /// Splits the call into a handle for the reply, the payload, and the frame's memory
@@ -152,6 +165,19 @@ impl NativeCall {
         tracing::warn!(%peer, api, version, %error, "closing the connection after a malformed request");
         Reply::Close
     }
+}
+
+/// Whether the requests of this API change nothing. Hello sets the client id by which quotas apply,
+/// and Metadata may create topics.
+pub(super) fn is_read_only(api: Api) -> bool {
+    matches!(
+        api,
+        Api::Fetch
+            | Api::ListOffsets
+            | Api::DescribeTopic
+            | Api::FindCoordinator
+            | Api::OffsetFetch
+    )
 }
 
 impl NativeContext {

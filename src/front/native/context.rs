@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use corelog_broker::Broker;
-use corelog_rt::Shared;
 use corelog_wire::native::Outbound;
 
-use super::commit_order::CommitOrder;
 use super::route_cache::RouteCache;
 use crate::access::AccessControl;
 use crate::connection::{ApiId, CheckLender, RequestMeter};
@@ -35,7 +33,6 @@ impl NativeAddress {
 pub(super) struct NativeContext {
     pub(super) access: AccessControl,
     pub(super) route_cache: RouteCache,
-    pub(super) commit_order: Shared<CommitOrder>,
     pub(super) broker: Broker,
     /// Lends the checks of large compressed batches to other cores.
     pub(super) lender: CheckLender,

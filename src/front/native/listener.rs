@@ -5,12 +5,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use corelog_broker::Broker;
-use corelog_rt::{BoxFuture, Shared};
+use corelog_rt::BoxFuture;
 use corelog_wire::native::{
     Api, FrameView, META_BYTES_MAX, NativeFrameLimits, NativeHeader, PREFIX_BYTES, v1,
 };
 
-use super::commit_order::CommitOrder;
 use super::context::{NativeAddress, NativeContext, keepalive_interval};
 use super::login::NativeLogin;
 use super::route_cache::RouteCache;
@@ -85,7 +84,6 @@ pub fn open(
         let context = Rc::new(NativeContext {
             access: options.access.clone(),
             route_cache: RouteCache::default(),
-            commit_order: Shared::new(CommitOrder::default()),
             broker,
             lender: budget.lender(),
             meter: budget.meter.clone(),

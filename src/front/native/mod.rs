@@ -9,7 +9,6 @@
 //! It makes no decisions about records.
 
 mod call;
-mod commit_order;
 mod context;
 mod handlers;
 mod listener;

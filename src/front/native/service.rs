@@ -10,8 +10,7 @@ use corelog_cluster::QuotaKind;
 use corelog_rt::Shared;
 use corelog_wire::native::{Api, HEADER_BYTES};
 
-use super::call::{MalformedFrame, NativeCall};
-use super::commit_order::{CommitOrder, ConnectionSerial};
+use super::call::{MalformedFrame, NativeCall, is_read_only};
 use super::context::NativeContext;
 use super::handlers::heartbeat::HeartbeatQueue;
 use super::handlers::subscribe::{self, SubscribeVersion};
@@ -34,7 +33,6 @@ const _: () = assert!(API_NUMBER_POSITION + 2 <= HEADER_BYTES);
 pub(super) struct NativeService {
     context: Rc<NativeContext>,
     peer: SocketAddr,
-    serial: ConnectionSerial,
     session: ClientSession,
     /// The connection's subscriptions. Created on first use, because their memory pool depends on
     /// the login.
@@ -53,7 +51,6 @@ impl NativeService {
             heartbeats: OnceCell::new(),
             lookups: Shared::new(CutOffLookups::default()),
             throttle: ConnectionThrottle::new(&context.broker, &context.ledger, &session),
-            serial: context.commit_order.with(CommitOrder::next_connection),
             context,
             peer: session.peer(),
             session,
@@ -92,12 +89,18 @@ impl NativeService {
 
 /// Boxes a future that runs a handler to completion. A malformed request closes the connection.
 macro_rules! whole {
-    ($call:ident, $handler:path $(, $argument:ident)?) => {
+    ($call:ident, $handler:path) => {
         Box::pin(async move {
             // A handler that waits for long changes the call, to release its memory.
             let call = &mut { $call };
-            let reply = $handler(call $(, $argument)?).await;
-            Started::Done(reply.unwrap_or_else(|malformed| call.refuse(&malformed)))
+            let mut memory = call.response_memory().await;
+            loop {
+                let reply = $handler(call).await;
+                let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
+                if let Some(reply) = memory.attach(&call.session, reply).await {
+                    return Started::Done(reply);
+                }
+            }
         })
     };
 }
@@ -141,6 +144,10 @@ impl RequestService for NativeService {
         }
     }
 
+    fn has_effect(&self, frame: &[u8]) -> bool {
+        !peek_api(frame).is_some_and(is_read_only)
+    }
+
     fn charge_quotas(&self, frame: &[u8]) {
         if self.throttle.is_enabled() {
             self.throttle.charge(byte_quota_kind(frame), frame.len());
@@ -175,10 +182,7 @@ impl RequestService for NativeService {
             (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
             (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
             (Some(Api::FindCoordinator), 1) => whole!(call, find_coordinator::handle),
-            (Some(Api::OffsetCommit), 1) => {
-                let serial = self.serial;
-                whole!(call, offsets::commit, serial)
-            }
+            (Some(Api::OffsetCommit), 1) => whole!(call, offsets::commit),
             (Some(Api::OffsetFetch), 1) => whole!(call, offsets::fetch),
             (Some(Api::InitTransactions), 1) => whole!(call, transactions::init),
             (Some(Api::TxnOffsetCommit), 1) => whole!(call, offsets::commit_in_transaction),
@@ -217,5 +221,12 @@ impl RequestService for NativeService {
         };
 
         result.unwrap_or_else(|malformed| OutOfBandReply::Done(call.refuse(&malformed)))
+    }
+
+    fn out_of_band_submitted(&self) -> Task<()> {
+        match self.heartbeats.get() {
+            Some(heartbeats) => Box::pin(heartbeats.submitted()),
+            None => Box::pin(ready(())),
+        }
     }
 }

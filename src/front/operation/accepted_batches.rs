@@ -82,14 +82,24 @@ impl AcceptedBatches {
         lender: &CheckLender,
     ) -> Result<usize, BatchRejection> {
         let Some(header) = validator.lendable_header(bytes) else {
-            return self.accept(validator, location, bytes, &session.pools().records);
+            return self.accept(
+                validator,
+                location,
+                bytes,
+                &session.pools().responses.memory,
+            );
         };
 
         let partition = location.partition;
         let lent_validator = validator.clone();
         let validate = move |bytes: &[u8]| lent_validator.validate(partition, bytes);
         let Some(check) = lender.try_lend(session, bytes, validate) else {
-            return self.accept(validator, location, bytes, &session.pools().records);
+            return self.accept(
+                validator,
+                location,
+                bytes,
+                &session.pools().responses.memory,
+            );
         };
 
         let unverified = ValidatedBatch {

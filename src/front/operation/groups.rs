@@ -8,8 +8,9 @@ use corelog_coordinator::groups::{
     ConsumerHeartbeat, GroupRequest, MemberClient, MemberHeartbeatResult, TopicViewer,
 };
 use corelog_coordinator::{CoordinatorKind, Error, coordinator_requests, group_requests};
-use corelog_rt::Credit;
+use corelog_rt::{Credit, Credits};
 use corelog_wire::kafka::ErrorCode;
+use futures_lite::future::or;
 
 use super::api_error::ApiError;
 use super::authorizer::{AccessDenied, Authorizer};
@@ -86,6 +87,26 @@ pub(crate) async fn authorize_and_send<R: TypedRequest<GroupRequest>>(
     let group = authorizer.authorize_group_and_topics(group, [])?;
     let reply = send_to_coordinator(authorizer.broker, group, request).await;
     reply.map_err(coordinator_error_code)
+}
+
+/// Sends a JoinGroup or SyncGroup like [`authorize_and_send`]. If the client disconnects, this ends
+/// once the coordinator has the request, so that a rebalance delays no later request.
+pub(crate) async fn send_rebalance_request<R: TypedRequest<GroupRequest>>(
+    authorizer: &Authorizer<'_>,
+    group: &str,
+    request: R,
+) -> Result<R::Reply, ErrorCode> {
+    let group = authorizer.authorize_group_and_topics(group, [])?;
+    let in_transit = Credits::new(1);
+    let credits = vec![in_transit.take(1).await];
+
+    let reply = send_with_credits(authorizer.broker, group, request, credits);
+    let abandoned = async {
+        authorizer.session.disconnect().wait().await;
+        drop(in_transit.take(1).await);
+        Err(Error::TimedOut)
+    };
+    or(reply, abandoned).await.map_err(coordinator_error_code)
 }
 
 /// Sends a request to the coordinator of an authorized group. Unlike [`authorize_and_send`], it

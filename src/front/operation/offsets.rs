@@ -111,6 +111,12 @@ impl OffsetCommitFilter {
     }
 }
 
+/// Whether a coordinator has refused a part of a commit, because a later connection has overtaken
+/// it.
+pub(crate) fn is_superseded(outcomes: &[corelog_coordinator::Result<()>]) -> bool {
+    outcomes.contains(&Err(corelog_coordinator::Error::NotCoordinator))
+}
+
 /// Checks the ACLs of the group and the topic, and returns the topic's id, name and partition
 /// count.
 fn authorize_and_resolve_topic(

@@ -69,8 +69,9 @@ pub(crate) async fn fetch_under_acls(
     };
     let interrupted = or(interrupted, authorizer.wait_for_acl_change(polled_revision));
 
-    let memory = &authorizer.session.pools().records;
-    let credit = fetcher.fetch(options, Some(memory), interrupted).await;
+    let credit = fetcher
+        .fetch(options, Some(authorizer.session), interrupted)
+        .await;
     if authorizer.acl_revision() != revision {
         return Err(AclsChanged);
     }

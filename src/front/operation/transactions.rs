@@ -71,6 +71,7 @@ impl TransactionRef<'_> {
             protocol: self.protocol,
             committed,
             spare_id,
+            connection: Some(authorizer.session.connection()),
         });
         send_transaction_request(authorizer.broker, self.transactional_id, end)
             .await

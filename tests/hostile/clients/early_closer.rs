@@ -22,8 +22,7 @@ const POLL_COUNT_MAX: usize = 50;
 pub(crate) enum LastRequests {
     /// Commits of rising offsets, of which the last must stay.
     Commits,
-    /// A commit, and a request to leave the group. A native member awaits the commit's response,
-    /// because its heartbeats may overtake other requests.
+    /// Two commits, and a request to leave the group.
     CommitAndLeave,
     /// Large produces, and a commit.
     ProducesAndCommit,
@@ -100,11 +99,11 @@ impl LastRequests {
             Self::Commits => (1..=LAST_OFFSET)
                 .map(|offset| commit(offset).frame)
                 .collect(),
-            Self::CommitAndLeave if protocol == Protocol::Native => {
-                client.call(&last_commit).await?;
-                vec![protocol.leave(member).frame]
-            }
-            Self::CommitAndLeave => vec![last_commit.frame.clone(), protocol.leave(member).frame],
+            Self::CommitAndLeave => vec![
+                commit(1).frame,
+                last_commit.frame.clone(),
+                protocol.leave(member).frame,
+            ],
             Self::ProducesAndCommit => {
                 // Together they fit a socket's buffer. A close discards the bytes that don't.
                 let produce = protocol.produce(written, 20_000).frame;

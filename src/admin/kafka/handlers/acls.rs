@@ -43,7 +43,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         }
     };
 
-    let credit = call
+    let _credit = call
         .session
         .pools()
         .take_work(acls.estimated_bytes() as u64 * DESCRIBE_MEMORY_FACTOR)
@@ -81,7 +81,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         resources: resources.collect(),
         ..Default::default()
     };
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Handles CreateAcls: validates each ACL, and has the controller store the valid ones.

@@ -51,7 +51,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         }));
     }
 
-    let credit = call
+    let _credit = call
         .session
         .pools()
         .take_work(estimate_memory_bytes(call, &request))
@@ -95,7 +95,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         partitions: statuses.iter().map(partition_result).collect(),
         ..Default::default()
     });
-    Ok(reply.holding(credit))
+    Ok(reply)
 }
 
 /// Rejects a request with too many items. Before a listing, confirms with the controller quorum

@@ -47,7 +47,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
 
     let broker = &call.context.broker;
     let bytes = broker.image(|image| image.quotas().estimated_bytes());
-    let credit = call
+    let _credit = call
         .session
         .pools()
         .take_work(bytes as u64 * DESCRIBE_MEMORY_FACTOR)
@@ -83,7 +83,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         ),
         ..Default::default()
     };
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Handles AlterClientQuotas: validates each entity's changes, and sends the valid ones to the

@@ -47,7 +47,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let first_mentions: Vec<bool> = resources
         .map(|resource| seen.insert((resource.resource_type, resource.resource_name)))
         .collect();
-    let credit = call
+    let _credit = call
         .session
         .pools()
         .take_work(DESCRIBED_RESOURCE_BYTES * seen.len() as u64)
@@ -96,7 +96,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         results: results.collect(),
         ..Default::default()
     });
-    Ok(reply.holding(credit))
+    Ok(reply)
 }
 
 /// Checks the ACLs for a resource's configs. Topics and groups have their own ACLs, and all other

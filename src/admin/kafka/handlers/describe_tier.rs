@@ -35,7 +35,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
             .filter(|topic| image.was_ever_tiered(topic.id));
         tiered.map(|topic| topic.partitions().len()).sum()
     });
-    let credit = call
+    let _credit = call
         .session
         .pools()
         .take_work(partition_count as u64 * DESCRIBED_PARTITION_BYTES)
@@ -71,7 +71,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         topics: topics.iter().map(topic_to_wire).collect(),
         ..Default::default()
     });
-    Ok(reply.holding(credit))
+    Ok(reply)
 }
 
 /// Checks the ACLs of the named topics, and collects the status of all cores.

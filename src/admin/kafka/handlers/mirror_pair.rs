@@ -40,7 +40,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let work_bytes = REQUEST_MEMORY_FACTOR * call.body().len()
         + (request.changes.len() + request.topics.len()) * DESCRIBED_TOPIC_BYTES
         + usize::from(request.list_patterns) * 2 * PAIR_PATTERNS_BYTES_MAX;
-    let credit = call.session.pools().take_work(work_bytes as u64).await;
+    let _credit = call.session.pools().take_work(work_bytes as u64).await;
 
     let changed = submit_changes(call, &request).await;
     let patterns = request.list_patterns.then(|| list_patterns(call));
@@ -56,7 +56,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         topics: topics.iter().map(topic_result).collect(),
         ..Default::default()
     });
-    Ok(reply.holding(credit))
+    Ok(reply)
 }
 
 /// Rejects a request with too many items. Before a read, confirms with the controller quorum that

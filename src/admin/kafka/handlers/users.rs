@@ -39,7 +39,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
     }
 
     let bytes = count as u64 * DESCRIBED_USER_BYTES + call.body().len() as u64;
-    let credit = call.session.pools().take_work(bytes).await;
+    let _credit = call.session.pools().take_work(bytes).await;
 
     let users = broker.image(|image| {
         let users = image.users();
@@ -82,7 +82,7 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
         results: results.collect(),
         ..Default::default()
     };
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Handles AlterUserScramCredentials: has the controller set and delete SCRAM credentials, and

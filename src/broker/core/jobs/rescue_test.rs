@@ -48,6 +48,7 @@ fn commit(group: i64) -> GroupRequest {
         metadata: "m".repeat(1_000),
     };
     GroupRequest::Commit(OffsetCommitParams {
+        connection: None,
         group: group.to_string(),
         membership: MemberIdentity {
             generation: -1,

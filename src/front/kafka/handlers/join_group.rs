@@ -10,8 +10,8 @@ use corelog_wire::kafka::{
 };
 
 use super::super::call::{KafkaCall, MalformedRequest};
-use super::groups::send_group_request;
 use crate::connection::Reply;
+use crate::operation::groups::send_rebalance_request;
 
 /// The first version whose clients join again with the id that MEMBER_ID_REQUIRED carries.
 const MEMBER_ID_REQUIRED_VERSION_MIN: i16 = 4;
@@ -61,7 +61,8 @@ pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, Malf
         ..Default::default()
     };
 
-    let reply = send_group_request(call, &group, group_requests::Join(join)).await;
+    let reply =
+        send_rebalance_request(&call.authorizer(), &group, group_requests::Join(join)).await;
     Ok(match reply {
         Ok(JoinReply::Joined(joined)) => call.reply(&build_response(&joined)),
         Ok(JoinReply::MemberIdRequired(id)) => {

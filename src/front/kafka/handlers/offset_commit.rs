@@ -11,7 +11,7 @@ use corelog_wire::kafka::{
 use super::super::call::{KafkaCall, MalformedRequest};
 use super::groups::{membership_from_wire, send_group_request};
 use crate::connection::Reply;
-use crate::operation::offsets::{OffsetCommitFilter, confirm_topic_names};
+use crate::operation::offsets::{OffsetCommitFilter, confirm_topic_names, is_superseded};
 use crate::operation::{TopicRef, non_negative};
 
 /// The first version that identifies topics by id.
@@ -53,6 +53,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         ),
         retention_ms: non_negative(request.retention_time_ms),
         topics: topics.collect(),
+        connection: Some(call.session.connection()),
     };
 
     let is_from_mirror = commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID;
@@ -64,6 +65,14 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Ok(()) => send_group_request(call, group, group_requests::Commit(commit)).await,
         Err(code) => Err(code),
     };
+
+    // A client with a pool of connections would retry on this one for ever, so the second refusal
+    // closes it.
+    let is_live = call.session.disconnect().time().is_none();
+    let was_superseded = reply.as_deref().is_ok_and(is_superseded);
+    if was_superseded && is_live && call.session.mark_superseded() {
+        return Ok(Reply::Close);
+    }
 
     let mut codes = filter.merge_reply(reply).into_iter();
     let topic_responses = request.topics.iter().map(|topic| {

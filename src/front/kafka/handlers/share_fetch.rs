@@ -10,17 +10,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{Monotonic, Offset};
 use corelog_broker::{
-    Error, FetchOptions, FetchPart, FetchRequest, FetchSource, FetchedPartition, Fetcher, Isolation,
+    Error, FetchOptions, FetchPart, FetchRequest, FetchSource, FetchedPartition, Fetcher,
+    Isolation, RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX,
 };
 use corelog_cluster::ShareSettings;
 use corelog_coordinator::shares::{
     AcquireLimitMode, AcquireParams, AcquiredRange, ConnectionId, NextOffsetParams,
     ShareStateReply, ShareStateRequest,
 };
+use corelog_rt::Credit;
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
     ShareFetchResponse, ShareFetchableTopicResponse,
 };
+use futures_lite::future::or;
 
 use super::super::call::{KafkaCall, MalformedRequest};
 use super::super::error::broker_error_code;
@@ -35,7 +38,7 @@ use super::shares::{
     resolve_start_offset, saturating_millis, send_share_request, share_partition_key,
     share_settings, update_session,
 };
-use crate::connection::Reply;
+use crate::connection::{ClientSession, Reply};
 
 /// The upper limit for a request's `max_bytes`.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
@@ -71,6 +74,16 @@ enum AcquireOutcome {
     AllLocked,
 }
 
+/// The result of looking for the memory of a partition's records.
+enum Coverage {
+    Covered,
+    /// No memory is free, and the response has other records. The next one begins with another
+    /// partition.
+    ResponseFull,
+    /// No memory is free for the response's first records, which have this size.
+    Missing(u64),
+}
+
 /// The member that a ShareFetch acquires records for, and how much it may still acquire.
 struct AcquireBudget<'a> {
     member: &'a ShareMemberKey,
@@ -79,6 +92,12 @@ struct AcquireBudget<'a> {
     mode: AcquireLimitMode,
     records_left: u32,
     bytes_left: u64,
+    /// The size of the records that the response has so far.
+    acquired_bytes: u64,
+    /// The size of the records for which there is memory.
+    covered_bytes: u64,
+    /// The memory for the records, unless they are too few to need any.
+    credit: Option<Credit>,
     settings: ShareSettings,
 }
 
@@ -97,6 +116,40 @@ impl AcquireBudget<'_> {
         }
     }
 
+    /// Reserves the memory for `bytes` more of records, if that needs no wait.
+    fn cover(&mut self, session: &ClientSession, bytes: u64) -> Coverage {
+        let total_bytes = self.acquired_bytes + bytes;
+        if total_bytes <= self.covered_bytes {
+            return Coverage::Covered;
+        }
+
+        if let Some(credit) = session.try_reserve(total_bytes) {
+            self.credit = Some(credit);
+            self.covered_bytes = total_bytes;
+            return Coverage::Covered;
+        }
+        if self.acquired_bytes == 0 {
+            return Coverage::Missing(bytes);
+        }
+
+        self.bytes_left = 0;
+        Coverage::ResponseFull
+    }
+
+    /// Waits for the memory of the response's first records, and limits the response to them.
+    async fn wait_for_memory(&mut self, session: &ClientSession, bytes: u64) {
+        self.release_memory();
+        self.credit = Some(session.reserve(bytes).await);
+        self.covered_bytes = bytes;
+        self.bytes_left = self.bytes_left.min(bytes);
+    }
+
+    /// Releases the memory of a response that has no records.
+    fn release_memory(&mut self) {
+        self.credit = None;
+        self.covered_bytes = UNRESERVED_RESPONSE_BYTES_MAX;
+    }
+
     /// Selects the batches that contain the acquired records, and deducts them from the budget.
     fn deduct_acquired(
         &mut self,
@@ -109,10 +162,11 @@ impl AcquireBudget<'_> {
             .sum();
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let records = select_acquired_batches(batches, &acquired);
-        let bytes = records.iter().map(|chunk| chunk.len() as u64);
+        let bytes: u64 = records.iter().map(|chunk| chunk.len() as u64).sum();
 
         self.records_left = self.records_left.saturating_sub(count);
-        self.bytes_left = self.bytes_left.saturating_sub(bytes.sum());
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        self.acquired_bytes += bytes;
         AcquireOutcome::Records(records, acquired)
     }
 }
@@ -161,6 +215,7 @@ pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, Malf
     let settings = share_settings(call, group);
     let mut results = acknowledge_all(call, &request, &member, deadline).await;
 
+    let mut credit = None;
     if epoch == FINAL_EPOCH {
         close_session(call, &member).await;
     } else if !request.is_renew_ack {
@@ -173,18 +228,24 @@ pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, Malf
         let fetcher = &mut kept.fetcher;
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
         let wait = wait.min(wait_limit.wait_max);
-        acquire_or_wait(call, fetcher, budget, wait, &mut results).await;
+        // A member that has gone would lock records until its session is closed.
+        let disconnected = async {
+            call.session.disconnect().wait().await;
+        };
+        let acquire = acquire_or_wait(call, fetcher, &mut budget, wait, &mut results);
+        or(disconnected, acquire).await;
+
+        credit = budget.credit;
         call.session
             .fetcher()
             .keep(kept, &call.session.pools().streams);
     }
 
-    let bytes = results
-        .iter()
-        .flat_map(|(_, result)| &result.records)
-        .map(|r| r.len() as u64);
-    let credit = call.session.pools().take_work(bytes.sum()).await;
-    Ok(build_response(call, results, settings.record_lock_duration).holding(credit))
+    let reply = build_response(call, results, settings.record_lock_duration);
+    Ok(match credit {
+        Some(credit) => reply.holding(credit),
+        None => reply,
+    })
 }
 
 /// Applies the request's acknowledgements, and returns a result for each partition that has some.
@@ -255,6 +316,9 @@ impl<'a> AcquireBudget<'a> {
             bytes_left: u64::try_from(request.max_bytes)
                 .unwrap_or(0)
                 .min(RESPONSE_BYTES_MAX),
+            acquired_bytes: 0,
+            covered_bytes: UNRESERVED_RESPONSE_BYTES_MAX,
+            credit: None,
         }
     }
 }
@@ -264,7 +328,7 @@ impl<'a> AcquireBudget<'a> {
 async fn acquire_or_wait(
     call: &KafkaCall,
     fetcher: &mut Fetcher,
-    mut budget: AcquireBudget<'_>,
+    budget: &mut AcquireBudget<'_>,
     wait: Duration,
     results: &mut Vec<(TopicIdPartition, SharePartitionResult)>,
 ) {
@@ -293,7 +357,7 @@ async fn acquire_or_wait(
             if budget.is_exhausted() {
                 break;
             }
-            match acquire_from_partition(call, partition, watching_fetcher, &mut budget).await {
+            match acquire_from_partition(call, partition, watching_fetcher, budget).await {
                 Ok(AcquireOutcome::Records(records, acquired)) => {
                     has_result = true;
                     let result = find_or_insert_result(results, partition);
@@ -314,6 +378,8 @@ async fn acquire_or_wait(
         if has_result || rt.now() >= deadline {
             return;
         }
+        // Other members have acquired the records for which this memory was reserved.
+        budget.release_memory();
         wait_for_records(call, fetcher, &ends, budget.isolation(), deadline).await;
     }
 }
@@ -440,27 +506,55 @@ async fn acquire_from_partition(
             return Ok(AcquireOutcome::AtEnd(offset));
         }
 
-        // Record the acquisition first, because the connection may close before the reply arrives.
-        let shares = &context.share_sessions;
-        shares.with(|shares| shares.record_acquisition(member, call.peer, partition));
-        let acquire = ShareStateRequest::Acquire(AcquireParams {
-            key: key.clone(),
-            member: member.1.clone(),
-            connection: budget.connection,
-            from: offset,
-            batches: batch_offset_ranges(&fetched),
-            records_max: budget.records_left,
-            mode: budget.mode,
-        });
-        if let ShareStateReply::Acquired(acquired) =
-            send_share_request(context, &key, acquire, None).await?
-            && !acquired.is_empty()
-        {
+        match budget.cover(&call.session, fetched.bytes()) {
+            Coverage::Covered => {}
+            Coverage::ResponseFull => break,
+            Coverage::Missing(bytes) => {
+                // Hold and lock no records while waiting, so that other members can have them.
+                drop(fetched);
+                budget.wait_for_memory(&call.session, bytes).await;
+                continue;
+            }
+        }
+
+        let acquired = request_locks(call, partition, offset, &fetched, budget).await?;
+        if !acquired.is_empty() {
             return Ok(budget.deduct_acquired(&fetched.batches, acquired));
         }
     }
 
     Ok(AcquireOutcome::AllLocked)
+}
+
+/// Requests the locks of the fetched records from `offset` on, and returns those that the member
+/// has got.
+async fn request_locks(
+    call: &KafkaCall,
+    partition: TopicIdPartition,
+    offset: Offset,
+    fetched: &FetchedPartition,
+    budget: &AcquireBudget<'_>,
+) -> Result<Vec<AcquiredRange>, ErrorCode> {
+    let member = budget.member;
+    let key = share_partition_key(&member.0, partition);
+
+    // Record the acquisition first, because the connection may close before the reply arrives.
+    let shares = &call.context.share_sessions;
+    shares.with(|shares| shares.record_acquisition(member, call.peer, partition));
+
+    let acquire = ShareStateRequest::Acquire(AcquireParams {
+        key: key.clone(),
+        member: member.1.clone(),
+        connection: budget.connection,
+        from: offset,
+        batches: batch_offset_ranges(fetched),
+        records_max: budget.records_left,
+        mode: budget.mode,
+    });
+    match send_share_request(&call.context, &key, acquire, None).await? {
+        ShareStateReply::Acquired(acquired) => Ok(acquired),
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Stores the offset at which the group starts in a partition.

@@ -6,8 +6,9 @@ use corelog_coordinator::groups::SyncGroupParams;
 use corelog_wire::kafka::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use super::super::call::{KafkaCall, MalformedRequest};
-use super::groups::{membership_from_wire, send_group_request};
+use super::groups::membership_from_wire;
 use crate::connection::Reply;
+use crate::operation::groups::send_rebalance_request;
 
 /// The first version in which the request must name the group's protocol type and protocol.
 const NAMED_PROTOCOL_VERSION_MIN: i16 = 5;
@@ -44,7 +45,8 @@ pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, Malf
     let group = sync.group.clone();
     call.release_body();
 
-    let reply = send_group_request(call, &group, group_requests::Sync(sync)).await;
+    let reply =
+        send_rebalance_request(&call.authorizer(), &group, group_requests::Sync(sync)).await;
     Ok(match reply {
         Ok(synced) => call.reply(&SyncGroupResponse {
             protocol_type: Some(&synced.protocol_type),

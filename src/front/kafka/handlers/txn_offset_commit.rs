@@ -152,6 +152,7 @@ async fn commit_offsets(
         ),
         retention_ms: None,
         topics: topics.collect(),
+        connection: Some(call.session.connection()),
     };
 
     filter.merge_reply(verified.commit_offsets(authorizer.broker, commit).await)

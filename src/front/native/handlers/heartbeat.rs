@@ -44,6 +44,12 @@ impl HeartbeatQueue {
         }
     }
 
+    /// Waits until the coordinators have received the heartbeats whose tasks have started.
+    pub(in super::super) fn submitted(&self) -> impl Future<Output = ()> + 'static {
+        let send_lock = self.send_lock.clone();
+        async move { drop(send_lock.take(1).await) }
+    }
+
     /// Starts to handle a heartbeat, or refuses it if the connection has too many unanswered ones.
     pub(in super::super) fn start(&self, call: NativeCall, sender: PushSender) -> OutOfBandReply {
         let Some(slot) = self.slots.try_take(1) else {
@@ -64,7 +70,7 @@ impl HeartbeatQueue {
 /// Decodes a heartbeat, sends it to the coordinator, and encodes the response. `send_permit` keeps
 /// later heartbeats from overtaking this one.
 async fn handle_heartbeat(call: NativeCall, send_permit: Credit, sender: &PushSender) -> Reply {
-    let work_credit = call
+    let mut work_credit = call
         .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
         .await;
     let request = match read_request(&call) {
@@ -72,6 +78,12 @@ async fn handle_heartbeat(call: NativeCall, send_permit: Credit, sender: &PushSe
         Ok(Err(error)) => return call.reply(&error_response(error)),
         Err(malformed) => return call.refuse(&malformed),
     };
+
+    // A member that leaves must not overtake its last commits, which would then be refused.
+    if request.epoch < 0 {
+        work_credit.shrink_to(0);
+        sender.wait_for_queued_requests().await;
+    }
 
     let context = Rc::clone(&call.context);
     let session = call.session.clone();

@@ -18,7 +18,7 @@ const RESPONSE_MEMORY_BYTES: u64 = 2 << 20;
 /// Handles version 1 of Hello: stores the client id, and responds with as many of the visible
 /// topics as fit.
 pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call.reserve_memory(RESPONSE_MEMORY_BYTES).await;
+    let _credit = call.reserve_memory(RESPONSE_MEMORY_BYTES).await;
     let view = call.view()?;
     let hello = view.read::<HelloRequest>()?;
 
@@ -53,7 +53,7 @@ pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, Malform
         topics: topic_list.into_v1(),
         ..base_response(context)
     };
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Refuses a login request on a listener without SASL. Real logins are handled in

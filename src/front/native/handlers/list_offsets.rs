@@ -25,30 +25,26 @@ const MAX_TIMESTAMP: i64 = -3;
 
 /// Handles version 1 of ListOffsets, which includes uncommitted records.
 pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call
+    let _credit = call
         .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
     let request = view.read::<v1::ListOffsetsRequest>()?;
 
     let parts = look_up_offsets(call, &request.parts, Isolation::Uncommitted).await;
-    Ok(call
-        .reply(&v1::ListOffsetsResponse { parts })
-        .holding(credit))
+    Ok(call.reply(&v1::ListOffsetsResponse { parts }))
 }
 
 /// Handles version 2 of ListOffsets, which adds the isolation level.
 pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call
+    let _credit = call
         .reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
     let request = view.read::<v2::ListOffsetsRequest>()?;
 
     let parts = look_up_offsets(call, &request.parts, decode_isolation(request.isolation)).await;
-    Ok(call
-        .reply(&v2::ListOffsetsResponse { parts })
-        .holding(credit))
+    Ok(call.reply(&v2::ListOffsetsResponse { parts }))
 }
 
 /// Authorizes and looks up the requested offsets. Returns one response entry per partition, in the

@@ -27,7 +27,7 @@ struct MetadataQuery<'a> {
 
 /// Handles version 1 of Metadata, whose response lists no nodes.
 pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call
+    let _credit = call
         .reserve_memory(RESPONSE_MEMORY_BYTES + call.frame_bytes())
         .await;
     let view = call.view()?;
@@ -47,12 +47,12 @@ pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, Malf
         message,
         topics: topic_list.into_v1(),
     };
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Handles version 2 of Metadata without the `watch` flag. `watch.rs` handles requests that set it.
 pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call
+    let _credit = call
         .reserve_memory(RESPONSE_MEMORY_BYTES + call.frame_bytes())
         .await;
     let view = call.view()?;
@@ -74,7 +74,7 @@ pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, Malf
         nodes,
         topics: topic_list.topics,
     };
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Adds the requested topics to the list, and first creates missing ones if requested. A named

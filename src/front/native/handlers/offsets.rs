@@ -14,7 +14,6 @@ use corelog_wire::native::transactions::{
 };
 
 use super::super::call::{MalformedFrame, NativeCall};
-use super::super::commit_order::ConnectionSerial;
 use super::names::{decode_member, decode_transaction, validate_name};
 use crate::connection::Reply;
 use crate::operation::offsets::{self, OffsetCommitFilter, TopicOffsetsRequest};
@@ -32,25 +31,22 @@ const FETCH_PARTITIONS_MAX: usize = META_BYTES_MAX as usize / 16 - 1;
 type CommitResult = Result<Vec<ErrorCode>, ErrorCode>;
 
 /// Handles an OffsetCommit request.
-pub(in super::super) async fn commit(
-    call: &NativeCall,
-    connection: ConnectionSerial,
-) -> Result<Reply, MalformedFrame> {
-    let credit = call
+pub(in super::super) async fn commit(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+    let _credit = call
         .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
 
-    let outcome = commit_offsets(call, connection, view.read::<OffsetCommitRequest>()?).await;
+    let outcome = commit_offsets(call, view.read::<OffsetCommitRequest>()?).await;
     let response = build_commit_response(ApiKey::OffsetCommit, outcome);
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Handles a TxnOffsetCommit request.
 pub(in super::super) async fn commit_in_transaction(
     call: &NativeCall,
 ) -> Result<Reply, MalformedFrame> {
-    let credit = call
+    let _credit = call
         .reserve_memory(call.frame_bytes() * COMMIT_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
@@ -59,14 +55,12 @@ pub(in super::super) async fn commit_in_transaction(
         commit_transactional_offsets(&call.authorizer(), view.read::<TxnOffsetCommitRequest>()?)
             .await;
     let offsets = build_commit_response(ApiKey::TxnOffsetCommit, outcome);
-    Ok(call
-        .reply(&TxnOffsetCommitResponse { offsets })
-        .holding(credit))
+    Ok(call.reply(&TxnOffsetCommitResponse { offsets }))
 }
 
 /// Handles an OffsetFetch request.
 pub(in super::super) async fn fetch(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call
+    let _credit = call
         .reserve_memory(call.frame_bytes() * FETCH_DECODED_SIZE_FACTOR)
         .await;
     let view = call.view()?;
@@ -79,26 +73,13 @@ pub(in super::super) async fn fetch(call: &NativeCall) -> Result<Reply, Malforme
             Vec::new(),
         ),
     };
-    Ok(call
-        .reply(&OffsetFetchResponse { error, parts })
-        .holding(credit))
+    Ok(call.reply(&OffsetFetchResponse { error, parts }))
 }
 
 /// Authorizes an offset commit, and sends it to the group's coordinator.
-async fn commit_offsets(
-    call: &NativeCall,
-    connection: ConnectionSerial,
-    request: &ArchivedOffsetCommitRequest,
-) -> CommitResult {
+async fn commit_offsets(call: &NativeCall, request: &ArchivedOffsetCommitRequest) -> CommitResult {
     let authorizer = &call.authorizer();
     let (commit, filter) = prepare_commit(authorizer, request)?;
-
-    let order = &call.context.commit_order;
-    let latest_connection = order.with(|order| order.record_commit(&request.member, connection));
-    if latest_connection > connection {
-        // A client that still waits for this response connects again, and repeats the commit.
-        return Err(ErrorCode::NOT_COORDINATOR);
-    }
 
     let reply = groups::authorize_and_send(
         authorizer,
@@ -106,6 +87,9 @@ async fn commit_offsets(
         group_requests::Commit(commit),
     )
     .await?;
+    if offsets::is_superseded(&reply) {
+        return Err(ErrorCode::NOT_COORDINATOR);
+    }
     Ok(filter.merge_reply(Ok(reply)))
 }
 
@@ -154,6 +138,7 @@ fn prepare_commit(
         membership,
         retention_ms: None,
         topics: topics.collect(),
+        connection: Some(authorizer.session.connection()),
     };
     Ok((commit, filter))
 }

@@ -439,9 +439,8 @@ impl SubscriptionStream {
 
         match encoded {
             Ok(mut response) => {
-                if let Some(mut credit) = credit {
-                    credit.shrink_to(response.bytes());
-                    response.credit = Some(credit);
+                if let Some(credit) = credit {
+                    response.hold(credit);
                 }
 
                 self.sender.push(response);

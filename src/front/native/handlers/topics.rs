@@ -97,7 +97,7 @@ pub(in super::super) async fn delete(call: &NativeCall) -> Result<Reply, Malform
 
 /// Handles a DescribeTopic request: responds with the topic's replication factor and configs.
 pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call.reserve_memory(DESCRIBE_MEMORY_BYTES).await;
+    let _credit = call.reserve_memory(DESCRIBE_MEMORY_BYTES).await;
     let view = call.view()?;
     let request = view.read::<DescribeTopicRequest>()?;
 
@@ -117,7 +117,7 @@ pub(in super::super) async fn describe(call: &NativeCall) -> Result<Reply, Malfo
             configs: Vec::new(),
         }
     });
-    Ok(call.reply(&response).holding(credit))
+    Ok(call.reply(&response))
 }
 
 /// Builds the description of a topic that the client may describe.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use corelog_base::{CollectTree, Monotonic};
-use corelog_broker::RouteChanges;
+use corelog_broker::{RecordMemory, RouteChanges, UNRESERVED_RESPONSE_BYTES_MAX};
 use corelog_rt::Credit;
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v2::{MetadataRequest, MetadataResponse, Node};
@@ -23,15 +23,12 @@ use super::super::routes;
 use super::super::subscriptions::{SubscriptionSlot, SubscriptionTable};
 use super::metadata::RESPONSE_MEMORY_BYTES;
 use super::topic_list::BoundedTopicList;
-use crate::connection::{ClientSession, OutOfBandReply, PushSender};
+use crate::connection::{ClientSession, OutOfBandReply, PushSender, ResponseFrame};
 
 /// The length limit of a topic's name, as in Kafka.
 const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The memory of a watched topic's name and cache entry, counted in subscribed partitions.
 const PARTITIONS_CHARGED_PER_TOPIC: usize = 4;
-/// The largest pushed frame that needs no pool memory. It uses the connection's small private
-/// allowance for unsent responses.
-const UNPOOLED_FRAME_BYTES_MAX: u64 = 4 << 10;
 
 /// Returns whether a Metadata frame requests a watch. Returns false for a malformed frame, which is
 /// then refused like any other.
@@ -141,32 +138,71 @@ struct WatchedTopic {
     sent_version: Option<u64>,
 }
 
+/// The changes that one frame of a watch reports.
+struct RouteUpdate {
+    response: MetadataResponse,
+    /// The route version that the changes reach.
+    version: u64,
+    /// The number of leading topics that the frame covers.
+    topic_count: usize,
+}
+
 impl RouteWatch {
     /// Pushes updates and keepalives until the client unsubscribes, and then sends the final frame.
     async fn run(mut self) {
-        loop {
-            let unsubscribed = async {
-                self.slot.control.unsubscribed().await;
-                None
-            };
-            let Some(credit) = or(unsubscribed, async { Some(self.wait_until_due().await) }).await
-            else {
-                return self.send_frame(0, &empty_response(ErrorCode::NONE, ""), None);
-            };
+        let control = self.slot.control.clone();
+        or(control.unsubscribed(), self.push_updates()).await;
 
-            let update = self.build_update();
-            let now = self.context.broker.runtime().now();
-            let is_keepalive_due = now.since(self.sent_at) >= self.context.keepalive_interval;
-            if !update.nodes.is_empty() || !update.topics.is_empty() || is_keepalive_due {
-                self.sent_at = now;
-                self.send_frame(FLAG_MORE, &update, Some(credit));
-            }
+        let response = empty_response(ErrorCode::NONE, "");
+        if let Some(frame) = self.encode(0, &response) {
+            self.context.count_outcome(&response);
+            self.sender.push(frame);
         }
     }
 
-    /// Waits until an update or a keepalive may be due, and the connection has capacity. Returns
-    /// the memory reserved for the frame.
-    async fn wait_until_due(&self) -> Credit {
+    /// Pushes each update and keepalive when it is due. Returns only if a frame can't be encoded.
+    async fn push_updates(&mut self) {
+        let mut reserved: Option<Credit> = None;
+        loop {
+            if reserved.is_none() {
+                self.wait_until_due().await;
+            }
+            let work_credit = self.session.pools().take_work(RESPONSE_MEMORY_BYTES).await;
+
+            let update = self.build_update();
+            let response = &update.response;
+            let now = self.context.broker.runtime().now();
+            let is_keepalive_due = now.since(self.sent_at) >= self.context.keepalive_interval;
+            if response.nodes.is_empty() && response.topics.is_empty() && !is_keepalive_due {
+                reserved = None;
+                self.mark_sent(update);
+                continue;
+            }
+
+            let Some(mut frame) = self.encode(FLAG_MORE, response) else {
+                return;
+            };
+            let bytes = frame.bytes();
+            let credit = reserved.take();
+            if bytes > UNRESERVED_RESPONSE_BYTES_MAX {
+                let Some(credit) = credit.or_else(|| self.session.try_reserve(bytes)) else {
+                    // Hold nothing while waiting, and then build the frame from the newer state.
+                    drop((frame, update, work_credit));
+                    reserved = Some(self.session.reserve(bytes).await);
+                    continue;
+                };
+                frame.hold(credit);
+            }
+
+            self.context.count_outcome(response);
+            self.sender.push(frame);
+            self.sent_at = now;
+            self.mark_sent(update);
+        }
+    }
+
+    /// Waits until an update or a keepalive may be due, and the connection has capacity.
+    async fn wait_until_due(&self) {
         let rt = self.context.broker.runtime();
         if let Some(version) = self.synced_version {
             let keepalive_due =
@@ -186,11 +222,10 @@ impl RouteWatch {
         }
 
         self.sender.wait_for_capacity().await;
-        self.session.pools().take_work(RESPONSE_MEMORY_BYTES).await
     }
 
-    /// Builds a response with as many unsent changes as fit one frame, and marks those as sent.
-    fn build_update(&mut self) -> MetadataResponse {
+    /// Builds a response with as many unsent changes as fit one frame.
+    fn build_update(&mut self) -> RouteUpdate {
         self.reauthorize();
 
         let broker = &self.context.broker;
@@ -198,13 +233,11 @@ impl RouteWatch {
         let mut nodes = routes::nodes(broker, &self.context.address);
         // The nodes are sent only if they have changed.
         if nodes == self.sent_nodes {
-            nodes.clear()
-        } else {
-            self.sent_nodes.clone_from(&nodes)
+            nodes.clear();
         }
 
         let mut topic_list = BoundedTopicList::for_v2(&nodes);
-        let mut sent_count = 0;
+        let mut topic_count = 0;
         for topic in &mut self.topics {
             if topic.is_allowed {
                 let since = topic.sent_version;
@@ -218,23 +251,34 @@ impl RouteWatch {
             if topic_list.is_truncated {
                 break;
             }
-            topic.sent_version = Some(version);
-            sent_count += 1;
+            topic_count += 1;
         }
 
-        // The topics that did not fit come first in the next frame.
-        self.topics.rotate_left(sent_count);
-        self.synced_version = if topic_list.is_truncated {
-            None
-        } else {
-            Some(version)
-        };
-
-        MetadataResponse {
+        let response = MetadataResponse {
             nodes,
             topics: topic_list.topics,
             ..empty_response(ErrorCode::NONE, "")
+        };
+        RouteUpdate {
+            response,
+            version,
+            topic_count,
         }
+    }
+
+    /// Records that the client has the changes of this update.
+    fn mark_sent(&mut self, update: RouteUpdate) {
+        if !update.response.nodes.is_empty() {
+            self.sent_nodes = update.response.nodes;
+        }
+        for topic in &mut self.topics[..update.topic_count] {
+            topic.sent_version = Some(update.version);
+        }
+
+        // The topics that did not fit come first in the next frame.
+        self.topics.rotate_left(update.topic_count);
+        let is_complete = update.topic_count == self.topics.len();
+        self.synced_version = is_complete.then_some(update.version);
     }
 
     /// Checks the topics again if the ACLs have changed. A topic that becomes allowed or forbidden
@@ -261,26 +305,14 @@ impl RouteWatch {
         }
     }
 
-    /// Encodes and queues one frame. A large frame holds `credit` until it is sent. Closes the
-    /// connection if encoding fails.
-    fn send_frame(&self, flags: u8, message: &MetadataResponse, credit: Option<Credit>) {
-        self.context.count_outcome(message);
-
+    /// Encodes one frame. If that fails, closes the connection and returns `None`.
+    fn encode(&self, flags: u8, message: &MetadataResponse) -> Option<ResponseFrame> {
         match encode_response(self.slot.id, flags, message, Vec::new()) {
-            Ok(mut response) => {
-                let bytes = response.bytes();
-                match credit {
-                    Some(mut credit) if bytes > UNPOOLED_FRAME_BYTES_MAX => {
-                        credit.shrink_to(bytes);
-                        response.credit = Some(credit);
-                    }
-                    unneeded => drop(unneeded),
-                }
-                self.sender.push(response);
-            }
+            Ok(frame) => Some(frame),
             Err(error) => {
                 tracing::error!(%error, "a frame of a watch cannot be encoded");
                 self.sender.close();
+                None
             }
         }
     }

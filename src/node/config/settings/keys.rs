@@ -270,7 +270,7 @@ pub const SETTING_KEYS: &[SettingKey] = &[
     ),
     key(
         "kafka.request_wait_seconds",
-        "a request must arrive within this time, plus 1 s per MiB (30)",
+        "a client must log in within this time, and may send a request this far behind 16 KiB/s (30)",
         |s, v| {
             s.request_wait = parse_seconds(v)?;
             Ok(())
@@ -278,7 +278,7 @@ pub const SETTING_KEYS: &[SettingKey] = &[
     ),
     key(
         "kafka.response_wait_seconds",
-        "a client must receive 1 MiB of a response within this time (30)",
+        "a client may read a response this far behind 16 KiB/s (30)",
         |s, v| {
             s.response_wait = parse_seconds(v)?;
             Ok(())

@@ -53,6 +53,7 @@ fn commit(group: &str, offset: i64) -> OffsetCommitParams {
     };
 
     OffsetCommitParams {
+        connection: None,
         group: group.into(),
         membership: MemberIdentity {
             generation: -1,

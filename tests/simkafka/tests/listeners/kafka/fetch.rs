@@ -417,7 +417,7 @@ fn an_error_that_comes_up_ends_the_wait() {
 fn fetches_share_the_memory_that_there_is() {
     const BATCH_BYTES: usize = 50_000;
 
-    check_with_memory(8 << 20, |node| async move {
+    check_with_memory(16 << 20, |node| async move {
         node.create_topic("t", &[]).await;
         let mut writer = node.client(0).await;
         for _ in 0..60 {
@@ -445,12 +445,12 @@ fn fetches_share_the_memory_that_there_is() {
             sizes.push(body.len());
         }
 
-        // A quarter of the memory for all, and beyond it one batch each.
+        // Each gets at least one batch. Those that exceed their socket's buffers hold memory, and
+        // leave a part of the pool, which has 3 MiB, to fast clients.
         assert!(sizes[0] > 900_000, "{sizes:?}");
-        let least = BATCH_BYTES..2 * BATCH_BYTES;
-        assert!(sizes.iter().all(|size| *size >= least.start), "{sizes:?}");
-        let shared: usize = sizes.iter().filter(|size| **size >= least.end).sum();
-        assert!(shared <= 2 << 20, "{sizes:?}");
+        assert!(sizes.iter().all(|size| *size >= BATCH_BYTES), "{sizes:?}");
+        let held: usize = sizes.iter().filter(|size| **size > 256 << 10).sum();
+        assert!(held <= 2 << 20, "{sizes:?}");
 
         // All of it has come back.
         let body = readers[3].call(11, &poll).await;

@@ -97,9 +97,10 @@ fn who_waits_long_holds_no_memory_that_others_need() {
     });
 }
 
-/// A core's pool for subscriptions has 4 MiB. It holds one such poll, and a quarter stays free.
+/// A core's pool for subscriptions has 4 MiB. It holds one such poll, and a quarter stays free. The
+/// next one borrows from the memory for slow senders, and only without that its wait is brief.
 #[test]
-fn a_large_poll_waits_briefly_while_others_have_the_memory_for_waiting() {
+fn a_large_poll_waits_less_while_others_have_the_memory_for_waiting() {
     check(|node| async move {
         let id = filled(&node, "t").await;
         let free_bytes = || node.kafka_listener(0).free_stream_bytes();
@@ -111,7 +112,18 @@ fn a_large_poll_waits_briefly_while_others_have_the_memory_for_waiting() {
         node.runtime().sleep(SECOND).await;
         assert!(free_bytes() < pool_bytes - (1 << 20));
 
+        let (waited, [frames, work, _]) = poll(&node, id, 12_000, 1).await;
+        assert!(waited >= 30 * SECOND && waited < 31 * SECOND, "{waited:?}");
+        assert!(frames > 1 << 20 && work == 0);
+
+        let mut announced = node.client(0).await;
+        announced
+            .send_raw(vec![(95u32 << 20).to_be_bytes().to_vec().into()])
+            .await;
+        node.runtime().sleep(SECOND).await;
         let (waited, _) = poll(&node, id, 12_000, 1).await;
+        announced.close();
+        node.runtime().sleep(SECOND).await;
         assert!(waited < SECOND, "{waited:?}");
         let (waited, _) = poll(&node, id, 400, 1).await;
         assert!(waited >= 60 * SECOND, "{waited:?}");

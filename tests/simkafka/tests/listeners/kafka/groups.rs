@@ -20,7 +20,7 @@ use corelog_wire::kafka::{
 use crate::fixtures::node::{Client, check, check_on_disk};
 
 /// Asks until the coordinator has loaded.
-async fn ready(client: &mut Client, group: &str) {
+pub(super) async fn ready(client: &mut Client, group: &str) {
     loop {
         let request = HeartbeatRequest {
             group_id: group,
@@ -79,7 +79,7 @@ fn coordinators_are_found_by_every_version() {
     });
 }
 
-fn protocols<'a>() -> Array<'a, JoinGroupRequestProtocol<'a>> {
+pub(super) fn protocols<'a>() -> Array<'a, JoinGroupRequestProtocol<'a>> {
     let range = JoinGroupRequestProtocol {
         name: "range",
         metadata: b"what I read",
@@ -88,7 +88,7 @@ fn protocols<'a>() -> Array<'a, JoinGroupRequestProtocol<'a>> {
 }
 
 /// Joins and syncs as the only member; its id.
-async fn join_alone(client: &mut Client, group: &str) -> String {
+pub(super) async fn join_alone(client: &mut Client, group: &str) -> String {
     let request = JoinGroupRequest {
         group_id: group,
         session_timeout_ms: 10_000,
@@ -132,13 +132,13 @@ async fn join_alone(client: &mut Client, group: &str) -> String {
     member
 }
 
-async fn commit(
-    client: &mut Client,
-    group: &str,
+/// Returns a commit of these partitions and offsets in topic `t`.
+pub(super) fn commit_request<'a>(
+    group: &'a str,
     generation: i32,
-    member: &str,
+    member: &'a str,
     offsets: &[(i32, i64)],
-) -> Vec<ErrorCode> {
+) -> OffsetCommitRequest<'a> {
     let partitions = offsets.iter();
     let partitions = partitions.map(|(partition, offset)| OffsetCommitRequestPartition {
         partition_index: *partition,
@@ -151,21 +151,30 @@ async fn commit(
         partitions: partitions.collect(),
         ..Default::default()
     };
-    let request = OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: group,
         generation_id_or_member_epoch: generation,
         member_id: member,
         topics: vec![topic].into(),
         ..Default::default()
-    };
+    }
+}
 
+pub(super) async fn commit(
+    client: &mut Client,
+    group: &str,
+    generation: i32,
+    member: &str,
+    offsets: &[(i32, i64)],
+) -> Vec<ErrorCode> {
+    let request = commit_request(group, generation, member, offsets);
     let body = client.call(9, &request).await;
     let response = OffsetCommitResponse::decode(9, &body).unwrap();
     let partitions = response.topics.first().unwrap().partitions;
     partitions.iter().map(|p| p.error_code).collect()
 }
 
-async fn committed(client: &mut Client, group: &str) -> Vec<(i32, i64, String)> {
+pub(super) async fn committed(client: &mut Client, group: &str) -> Vec<(i32, i64, String)> {
     let topic = OffsetFetchRequestTopics {
         name: "t",
         partition_indexes: vec![0, 1].into(),

@@ -4,6 +4,7 @@ mod aborted;
 mod admin;
 mod alter_mirror;
 mod audit;
+mod closed_clients;
 mod cluster;
 mod compressed;
 mod connection_limits;

@@ -1,0 +1,30 @@
+//! The connection of a request, by which a coordinator recognizes a request that was overtaken.
+//!
+//! 1. A member sends a commit of offset 10, which the network or an earlier request delays.
+//! 2. The member gives the connection up, and commits 10 and then 20 on a new one.
+//! 3. The first commit arrives. Its epoch is still valid, so it would set the group back to 10.
+//!
+//! In the same way, a late EndTxn would end the producer's next transaction.
+
+use corelog_base::{Monotonic, TimestampMs};
+
+use crate::CoordinatorEnv;
+
+/// The times of a client's connection to the coordinator's node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClientConnection {
+    pub accepted_at: Monotonic,
+    /// The time at which the node noticed that the client had closed it, or `None` if it is open.
+    pub closed_at: Option<Monotonic>,
+}
+
+impl ClientConnection {
+    /// Whether the client had closed the connection before a record was stamped with `time`.
+    pub(crate) fn was_closed_before(self, time: TimestampMs, env: &CoordinatorEnv<'_>) -> bool {
+        let Some(closed_at) = self.closed_at else {
+            return false;
+        };
+        let closed_ms_ago = env.now.since(closed_at).as_millis() as i64;
+        env.wall.0.saturating_sub(time.0) <= closed_ms_ago
+    }
+}
