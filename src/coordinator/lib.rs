@@ -24,6 +24,8 @@ mod progress;
 mod settings;
 pub mod shares;
 #[cfg(test)]
+mod step_timer;
+#[cfg(test)]
 mod testing;
 pub mod transactions;
 

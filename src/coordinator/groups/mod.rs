@@ -36,6 +36,8 @@ mod consumer_test;
 #[cfg(test)]
 mod holds_test;
 #[cfg(test)]
+mod long_steps_test;
+#[cfg(test)]
 mod migration_test;
 #[cfg(test)]
 mod mirror_test;

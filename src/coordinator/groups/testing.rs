@@ -10,6 +10,7 @@ use corelog_base::{
 };
 
 use super::*;
+use crate::step_timer::time_step;
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
     CoordinatorRecord, CoordinatorReply, CoordinatorRequest, CoordinatorSettings, CoordinatorToken,
@@ -162,7 +163,7 @@ impl GroupHarness {
                     TestLogEntry::Marker(marker) => groups.replay_marker(marker),
                 }
             }
-            groups.loaded(env, effects);
+            time_step(|| groups.loaded(env, effects));
         });
 
         assert!(
@@ -204,7 +205,7 @@ impl GroupHarness {
         let token = CoordinatorToken(self.last_token);
         let request = CoordinatorRequest::Group(request);
         let event = CoordinatorEvent::Request { token, request };
-        self.run_step(|groups, env, effects| groups.step(env, event, effects));
+        self.run_step(|groups, env, effects| time_step(|| groups.step(env, event, effects)));
         token
     }
 
@@ -213,7 +214,7 @@ impl GroupHarness {
         if let CoordinatorEvent::Marker(marker) = &event {
             self.log.push(TestLogEntry::Marker(*marker));
         }
-        self.run_step(|groups, env, effects| groups.step(env, event, effects));
+        self.run_step(|groups, env, effects| time_step(|| groups.step(env, event, effects)));
     }
 
     /// Removes and returns the reply to a request, or None if there is none yet.

@@ -18,6 +18,8 @@ mod archiving;
 mod dead_letter_queue;
 #[cfg(test)]
 mod dead_letters_test;
+#[cfg(test)]
+mod long_steps_test;
 mod partition;
 #[cfg(test)]
 mod random_test;

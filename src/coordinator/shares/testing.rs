@@ -6,6 +6,7 @@ use std::time::Duration;
 use corelog_base::{LeaderEpoch, Monotonic, Offset, PartitionIndex, TimestampMs, TopicId};
 
 use super::*;
+use crate::step_timer::time_step;
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorRecord,
     CoordinatorReply, CoordinatorRequest, CoordinatorSettings, CoordinatorToken, ReplayedRecord,
@@ -100,7 +101,7 @@ impl ShareHarness {
     pub(super) fn step(&mut self, event: CoordinatorEvent) -> Option<Result<ShareStateReply>> {
         let mut effects = Vec::new();
         let cx = step_env(self.now, &self.settings, &self.leader);
-        self.shares.step(&cx, event, &mut effects);
+        time_step(|| self.shares.step(&cx, event, &mut effects));
         self.apply_effects(effects)
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use corelog_base::{Monotonic, ProducerEpoch, ProducerId, TimestampMs};
 
 use super::*;
+use crate::step_timer::time_step;
 use crate::testing::NoTopics;
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorRecord,
@@ -64,7 +65,7 @@ impl TxnHarness {
             topics: &NoTopics,
             settings: &self.settings,
         };
-        step(&mut self.transactions, &cx, &mut effects);
+        time_step(|| step(&mut self.transactions, &cx, &mut effects));
 
         for effect in effects {
             match effect {
