@@ -17,6 +17,7 @@ mod snapshot;
 mod tier;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use corelog_base::{
@@ -284,6 +285,13 @@ impl MetadataImage {
         self.topic_ids_by_name
             .values()
             .filter_map(|id| self.topic(*id))
+    }
+
+    /// Returns the names of the topics that sort after `after`, in order.
+    pub fn topic_names_after(&self, after: &str) -> impl Iterator<Item = &str> + use<'_> {
+        let range = (Bound::Excluded(after), Bound::Unbounded);
+        let entries = self.topic_ids_by_name.range::<str, _>(range);
+        entries.map(|(name, _)| &**name)
     }
 
     #[inline]

@@ -19,6 +19,23 @@ fn configure(
 }
 
 #[test]
+fn assignors_keep_their_order_under_both_names() {
+    let range_class = "org.apache.kafka.coordinator.group.assignor.RangeAssignor";
+    for (value, expected) in [
+        ("range, uniform", &["range", "uniform"][..]),
+        ("uniform,range", &["uniform", "range"]),
+        ("uniform", &["uniform"]),
+        (range_class, &["range"]),
+        ("", &["uniform", "range"]),
+    ] {
+        let mut local = crate::StaticBrokerConfig::new(NodeId(1));
+        local.set("group.consumer.assignors", value).unwrap();
+        let image = MetadataImage::new(local.into());
+        assert_eq!(image.broker_settings().groups.consumer_assignors, expected);
+    }
+}
+
+#[test]
 fn a_topic_comes_grows_and_goes() {
     let mut image = cluster(1);
     let topic = id(1);

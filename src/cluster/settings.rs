@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use crate::config::{
-    BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR, REMOTE_COPY_RATE,
-    REMOTE_FETCH_RATE, broker_definition, topic_definition,
+    BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR,
+    RANGE_ASSIGNOR_CLASS, REMOTE_COPY_RATE, REMOTE_FETCH_RATE, broker_definition, list_elements,
+    topic_definition,
 };
 use crate::throttle::{self, ThrottledReplicas};
 use crate::{GroupSettings, TieringSettings};
@@ -182,6 +183,9 @@ pub struct GroupLimits {
     pub offsets_partitions: u32,
     /// The configured replication factor of `__consumer_offsets`.
     pub offsets_replication: u16,
+    /// The short names of the assignors that members of consumer groups may request. The first one
+    /// is the default.
+    pub consumer_assignors: &'static [&'static str],
 }
 
 /// Converts milliseconds to a duration. A negative value becomes zero.
@@ -306,8 +310,23 @@ impl BrokerSettings {
                 offsets_partitions: u32::try_from(long("offsets.topic.num.partitions"))
                     .unwrap_or(1),
                 offsets_replication: replication("offsets.topic.replication.factor"),
+                consumer_assignors: parse_assignors(&text("group.consumer.assignors")),
             },
         }
+    }
+}
+
+/// Converts a validated list of assignors to their short names. An empty list means the default.
+fn parse_assignors(list: &str) -> &'static [&'static str] {
+    let is_range = |name: &str| name == "range" || name == RANGE_ASSIGNOR_CLASS;
+    let is_range_first = list_elements(list).next().is_some_and(is_range);
+    let has_both = list_elements(list).any(|name| is_range(name) != is_range_first);
+
+    match (is_range_first, has_both) {
+        (true, true) => &["range", "uniform"],
+        (true, false) => &["range"],
+        (false, false) if !list.is_empty() => &["uniform"],
+        (false, _) => &["uniform", "range"],
     }
 }
 

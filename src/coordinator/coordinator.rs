@@ -1,5 +1,6 @@
 //! The interface between a coordinator and its *host*, the broker that runs it.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -64,7 +65,8 @@ pub trait Coordinator {
     /// replay, a group counts as empty since the time of its record.
     fn snapshot(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>);
 
-    /// Returns when the next `Tick` is due, if any is.
+    /// Returns when the next `Tick` is due, if any is. A tick does a bounded amount of work, so the
+    /// next one may be due at once.
     ///
     /// After a late tick, timeouts start again, because clients may have been unable to reach the
     /// coordinator.
@@ -109,8 +111,14 @@ pub trait TopicCatalog {
     fn by_name(&self, name: &str) -> Option<(TopicId, u32)>;
     /// Returns a topic's name and partition count.
     fn by_id(&self, id: TopicId) -> Option<(&str, u32)>;
-    /// Calls `visit` with the name, id and partition count of every topic, in order of name.
-    fn for_each_topic(&self, visit: &mut dyn FnMut(&str, TopicId, u32));
+    /// Calls `visit` with each topic's name that sorts after `after`, in order, until it breaks.
+    fn visit_topics_after(
+        &self,
+        _after: &str,
+        _visit: &mut dyn FnMut(&str) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        ControlFlow::Continue(())
+    }
     /// Returns the epoch of a partition's leader, if this node has one.
     fn leader_epoch(&self, _topic: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
         None

@@ -61,7 +61,7 @@ errors! {
     StaleMemberEpoch = "the member's epoch is stale";
     /// A static member with the same instance id has not left yet.
     UnreleasedInstance = "the instance is held by another member";
-    UnsupportedAssignor = "there is no such assignor: use uniform or range";
+    UnsupportedAssignor = "there is no such assignor: use uniform or range, if group.consumer.assignors lists it";
     InvalidRegularExpression = "the regular expression is not valid";
     /// The member does not hold the records.
     InvalidRecordState = "the member does not hold these records";

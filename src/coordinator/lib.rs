@@ -28,6 +28,7 @@ mod step_timer;
 #[cfg(test)]
 mod testing;
 pub mod transactions;
+mod work;
 
 pub use api::connection::ClientConnection;
 pub use api::producer::ProducerIdAndEpoch;

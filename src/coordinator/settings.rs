@@ -30,6 +30,9 @@ pub struct GroupSettings {
     pub consumer_session_timeout: Duration,
     /// `group.consumer.heartbeat.interval.ms`, of members of KIP-848.
     pub consumer_heartbeat_interval: Duration,
+    /// `group.consumer.assignors`: the assignors that members may request. The first one is the
+    /// default.
+    pub consumer_assignors: &'static [&'static str],
 }
 
 impl Default for GroupSettings {
@@ -43,6 +46,7 @@ impl Default for GroupSettings {
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),
             consumer_session_timeout: Duration::from_secs(45),
             consumer_heartbeat_interval: Duration::from_secs(5),
+            consumer_assignors: &["uniform", "range"],
         }
     }
 }

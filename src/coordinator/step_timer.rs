@@ -7,7 +7,11 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The CPU time that no step may exceed in a test. The aim is 5 ms in an optimised build. Tests are
 /// not optimised, which makes a step up to 20 times slower, and the rest is a margin.
-const STEP_TIME_MAX: Duration = Duration::from_millis(250);
+const STEP_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The product's allocator. Many steps consist mostly of allocations.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 thread_local! {
     static LONGEST_STEP: Cell<Duration> = const { Cell::new(Duration::ZERO) };

@@ -15,6 +15,4 @@ impl TopicCatalog for NoTopics {
     fn by_id(&self, _id: TopicId) -> Option<(&str, u32)> {
         None
     }
-
-    fn for_each_topic(&self, _visit: &mut dyn FnMut(&str, TopicId, u32)) {}
 }

@@ -1,5 +1,7 @@
 //! The context of a coordinator's step, and its view of the metadata and settings.
 
+use std::ops::ControlFlow;
+
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
 use corelog_cluster::{
     AclOperation, GroupSettings as ConfiguredGroupSettings, LEVEL_OF_MIRROR_FACTS, MetadataImage,
@@ -49,10 +51,12 @@ impl TopicCatalog for ImageTopics<'_> {
         Some((&topic.name, topic.partition_count()))
     }
 
-    fn for_each_topic(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
-        for topic in self.0.topics() {
-            visit(&topic.name, topic.id, topic.partition_count());
-        }
+    fn visit_topics_after(
+        &self,
+        after: &str,
+        visit: &mut dyn FnMut(&str) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        self.0.topic_names_after(after).try_for_each(visit)
     }
 
     fn leader_epoch(&self, topic: TopicId, partition: PartitionIndex) -> Option<LeaderEpoch> {
@@ -117,6 +121,7 @@ pub(crate) fn coordinator_settings(image: &MetadataImage) -> CoordinatorSettings
             members_max: limits.members_max,
             offset_metadata_bytes_max: limits.offset_metadata_bytes_max,
             offsets_retention: limits.offsets_retention,
+            consumer_assignors: limits.consumer_assignors,
             ..GroupSettings::default()
         },
         ..CoordinatorSettings::default()

@@ -195,15 +195,23 @@ impl HostedCoordinator {
     /// Returns whether a tick has work to do: a due timer, a metadata change, an effect that waits
     /// only for the lease, or requests to refuse because the log `is_stalled`.
     pub(super) fn needs_tick(&self, now: Monotonic, is_stalled: bool) -> bool {
-        let has_event = self.is_timer_due(now) || self.metadata_changes.topics_changed;
-        let is_step_due = has_event && !self.is_loading;
         let waits_for_lease = self
             .deferred
             .front()
             .is_some_and(|(condition, _)| condition.commits_required <= self.committed_batches);
         let must_refuse_requests = is_stalled && !self.pending_requests.is_empty();
 
-        is_step_due || waits_for_lease || must_refuse_requests
+        self.is_step_due(now) || waits_for_lease || must_refuse_requests
+    }
+
+    /// Returns whether a step is due, and its records can be stored.
+    pub(super) fn can_step(&self, now: Monotonic) -> bool {
+        self.is_step_due(now) && !self.is_write_blocked
+    }
+
+    fn is_step_due(&self, now: Monotonic) -> bool {
+        let has_event = self.is_timer_due(now) || self.metadata_changes.topics_changed;
+        has_event && !self.is_loading
     }
 
     fn is_timer_due(&self, now: Monotonic) -> bool {

@@ -153,6 +153,11 @@ impl Coordinators {
         order
     }
 
+    /// Returns whether any coordinator can run a step that is due.
+    pub(crate) fn has_due_step(&self, now: Monotonic) -> bool {
+        self.hosted.values().any(|hosted| hosted.can_step(now))
+    }
+
     /// Records that a coordinator was ticked, so that the next round starts after it.
     pub(crate) fn mark_ticked(&mut self, group: GroupId) {
         self.last_ticked = Some(group);

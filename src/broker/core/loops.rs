@@ -12,13 +12,20 @@ use crate::health::cluster::feature_level_warning;
 use crate::health::outages::OutageLogger;
 use crate::repair::kept_logs;
 use crate::replication::{REPORT_RETRY_INTERVAL, ReplicationDriver, transfer};
+use crate::sample::YieldCounter;
 use crate::shard::Shard;
 use crate::step::message::METADATA_CORE;
 
 /// The interval of the clock ticks for Raft groups with more than one voter.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
+/// The most steps in which coordinators continue their due work after a tick.
+const COORDINATOR_STEPS_MAX: usize = 32;
+/// The longest time for which those steps may delay the next tick.
+const COORDINATOR_STEPS_TIME_MAX: Duration = Duration::from_millis(15);
 /// The interval of periodic maintenance, such as retention and expiry.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of partitions whose scan takes as long as one step of a [`YieldCounter`].
+const PARTITIONS_PER_STEP: u64 = 16;
 
 /// Spawns the background loops of a core. The metadata core also runs those that a node needs only
 /// once.
@@ -84,6 +91,22 @@ async fn tick_loop(core: Rc<Core>) {
                     controller::send_admin_request(&task_core, report, REPORT_RETRY_INTERVAL).await;
             });
         }
+
+        continue_coordinators(&core).await;
+    }
+}
+
+/// Runs the due work that the coordinators have left in a tick. Other tasks run between its steps.
+async fn continue_coordinators(core: &Rc<Core>) {
+    let start = core.rt.now();
+    for _ in 0..COORDINATOR_STEPS_MAX {
+        let has_time = core.rt.now().since(start) < COORDINATOR_STEPS_TIME_MAX;
+        if !has_time || !core.shard.with(|shard| shard.has_due_coordinator()) {
+            return;
+        }
+
+        core.rt.yield_now().await;
+        core.run(Shard::tick_coordinators);
     }
 }
 
@@ -98,10 +121,18 @@ async fn upkeep_loop(core: Rc<Core>) {
             core.view(|view| outages.log_changes(view, |node| core.peers.has_connection_to(node)));
         }
 
+        // Each of the following parts may scan all partitions.
+        let partition_count = core.view(|view| view.image.partition_count());
+        let scan_steps = usize::try_from(partition_count / PARTITIONS_PER_STEP).unwrap_or(0);
+        let mut yields = YieldCounter::default();
+
         let due_deletions = core.run(Shard::upkeep);
         permit::renew_in_background(&core, due_deletions);
+        yields.step(&core.rt, scan_steps).await;
 
         core.run(Shard::observe_cluster);
+        yields.step(&core.rt, scan_steps).await;
+
         announce::announce_isr_changes(&core);
         transfer_to_preferred_leaders(&core);
         tier::start_once_configured(&core);

@@ -24,9 +24,9 @@ const NO_PERMIT_WARNING_DELAY: Duration = Duration::from_secs(120);
 /// work.
 const NODE_LOST_AFTER: Duration = Duration::from_secs(600);
 
-/// How long all coordinators may run per tick. The remaining ones run at the next tick, because the
-/// core also has producers to serve.
-const COORDINATOR_TICK_BUDGET: Duration = Duration::from_millis(5);
+/// The time after which a step ticks no further coordinator, because the core also has producers to
+/// serve.
+const COORDINATOR_TICK_BUDGET: Duration = Duration::from_millis(1);
 
 impl Shard {
     /// Advances the timers of consensus, the controller and the coordinators, and retries postponed
@@ -36,7 +36,6 @@ impl Shard {
         effects.consensus_inputs.push(ConsensusInput::Tick);
 
         let now = self.env.rt.now();
-        let is_stalled = self.env.log.is_waiting_for_space();
         // A single node can't hand its leaderships to another one.
         let is_stuck = self.view().has_peers() && self.env.log.is_stuck();
         if self.raft.consensus.is_disk_stuck() != is_stuck {
@@ -53,6 +52,19 @@ impl Shard {
                 self.handle_admin_request(reply_to, request, effects);
             }
         }
+
+        self.tick_coordinators(effects);
+    }
+
+    /// Returns whether the last tick has left work of a coordinator that is due.
+    pub(crate) fn has_due_coordinator(&self) -> bool {
+        self.coordinators.has_due_step(self.env.rt.now())
+    }
+
+    /// Ticks the coordinators that need it, until their time is used up.
+    pub(crate) fn tick_coordinators(&mut self, effects: &mut Effects) {
+        let now = self.env.rt.now();
+        let is_stalled = self.env.log.is_waiting_for_space();
 
         for group in self.coordinators.due_for_tick(now, is_stalled) {
             let capacity = self.check_coordinator_capacity(group, effects);

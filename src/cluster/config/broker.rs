@@ -76,6 +76,17 @@ const REPLICA_SELECTORS: &[&str] = &[
     RACK_AWARE_SELECTOR,
 ];
 
+/// The name of Kafka's class for the assignor `range`.
+pub(crate) const RANGE_ASSIGNOR_CLASS: &str =
+    "org.apache.kafka.coordinator.group.assignor.RangeAssignor";
+/// The accepted elements of `group.consumer.assignors`.
+const CONSUMER_ASSIGNORS: &[&str] = &[
+    "uniform",
+    "range",
+    "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
+    RANGE_ASSIGNOR_CLASS,
+];
+
 /// All broker configs, sorted by name.
 static DEFINITIONS: &[ConfigDefinition] = &[
     informational(
@@ -234,6 +245,14 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         ConfigValidator::Range(0, LONG_MAX),
         Dynamic,
         "The bytes per second that this broker may receive for replicas that are catching up. It applies to all partitions, or to those listed in their topic's follower.replication.throttled.replicas.",
+    ),
+    row(
+        "group.consumer.assignors",
+        List,
+        Some("uniform,range"),
+        ConfigValidator::ListOf(CONSUMER_ASSIGNORS),
+        Static,
+        "The assignors that members of consumer groups may request. The first one applies if they request none.",
     ),
     row(
         "group.consumer.heartbeat.interval.ms",

@@ -14,7 +14,8 @@ mod types;
 
 pub use broker::broker_definitions;
 pub(crate) use broker::{
-    CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, REMOTE_COPY_RATE, REMOTE_FETCH_RATE, broker_definition,
+    CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, RANGE_ASSIGNOR_CLASS, REMOTE_COPY_RATE,
+    REMOTE_FETCH_RATE, broker_definition,
 };
 pub(crate) use cluster_wide::{CLUSTER_WIDE_SETTINGS, ClusterWideSetting, is_cluster_wide};
 pub use connections::ConnectionLimits;
@@ -30,4 +31,5 @@ pub use topic::topic_definitions;
 pub(crate) use topic::{
     BALANCE_ENABLE, DEAD_LETTER_ENABLE, find_topic_definition, topic_definition,
 };
+pub(crate) use types::list_elements;
 pub use types::{ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator, nearest_name};

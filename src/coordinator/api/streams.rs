@@ -136,13 +136,6 @@ impl TaskAssignment {
         self.active.iter().chain(inactive)
     }
 
-    /// Returns whether the task is assigned in any role.
-    pub(crate) fn contains(&self, task: &StreamsTask) -> bool {
-        [&self.active, &self.standby, &self.warmup]
-            .iter()
-            .any(|tasks| tasks.contains(task))
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.active.len() + self.standby.len() + self.warmup.len()
     }

@@ -517,3 +517,62 @@ fn a_member_whose_address_changed_outlives_compaction() {
     a.heartbeat(&mut next).unwrap();
     assert_eq!((a.epoch, a.owned.len()), (1, 4));
 }
+
+#[test]
+fn the_first_enabled_assignor_is_the_default_and_others_are_refused() {
+    let mut harness = GroupHarness::new();
+    harness.settings.groups.consumer_assignors = &["range", "uniform"];
+    harness.create_topic("t", 4);
+
+    let mut clients = [TestConsumer::new("a"), TestConsumer::new("b")];
+    converge(&mut harness, &mut clients);
+    assert_eq!(describe_consumer_group(&mut harness).assignor, "range");
+
+    let request = ConsumerHeartbeat {
+        assignor: Some("uniform".to_owned()),
+        ..clients[0].request()
+    };
+    clients[0].send(&mut harness, request.clone()).unwrap();
+    assert_eq!(describe_consumer_group(&mut harness).assignor, "uniform");
+
+    harness.settings.groups.consumer_assignors = &["range"];
+    assert_eq!(describe_consumer_group(&mut harness).assignor, "range");
+    assert_eq!(
+        clients[0].send(&mut harness, request),
+        Err(Error::UnsupportedAssignor)
+    );
+}
+
+#[test]
+fn a_restarted_static_member_keeps_its_range() {
+    let mut harness = GroupHarness::new();
+    harness.settings.groups.consumer_assignors = &["range"];
+    let topic = harness.create_topic("t", 3);
+    let static_member = |id, instance: &str| TestConsumer {
+        instance: Some(instance.to_owned()),
+        ..TestConsumer::new(id)
+    };
+
+    let mut clients = [
+        static_member("b", "pod-0"),
+        static_member("c", "pod-1"),
+        TestConsumer::new("a"),
+    ];
+    converge(&mut harness, &mut clients);
+    clients[0].epoch = -2;
+    clients[0].heartbeat(&mut harness).unwrap();
+    clients[0] = static_member("z", "pod-0");
+
+    // A new topic leads to a new target.
+    harness.create_topic("u", 1);
+    clients[2].topics.push("u".to_owned());
+    converge(&mut harness, &mut clients);
+    for (partition, client) in (0..).zip(&clients) {
+        assert_eq!(
+            client.owned.first(),
+            Some(&(topic, partition)),
+            "{}",
+            client.id
+        );
+    }
+}

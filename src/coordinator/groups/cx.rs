@@ -28,6 +28,8 @@ pub(super) struct GroupContext<'a> {
     replies: Vec<(CoordinatorToken, Result<GroupReply>)>,
     /// The earliest time at which the group needs a tick.
     pub(super) next_tick: Option<Monotonic>,
+    /// The work of this step apart from its records, in the units of [`crate::work`].
+    pub(super) work: usize,
 }
 
 impl<'a> GroupContext<'a> {
@@ -39,6 +41,7 @@ impl<'a> GroupContext<'a> {
             records: Vec::new(),
             replies: Vec::new(),
             next_tick: None,
+            work: 0,
         }
     }
 

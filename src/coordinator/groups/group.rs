@@ -1,6 +1,9 @@
 //! One group of any type. Dispatches requests by protocol, and migrates between protocols.
 
-use corelog_base::{Monotonic, TimestampMs, TopicId};
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+
+use corelog_base::{CollectTree, Monotonic, TimestampMs, TopicId};
 use corelog_wire::kafka::internal::OffsetsKey;
 
 use super::classic::{ClassicGroup, ClassicGroupState};
@@ -39,31 +42,49 @@ pub(super) enum GroupMembers {
 }
 
 impl GroupMembers {
-    /// Returns the time from which an offset ages: its commit, or when the group became empty if
-    /// that is later. Returns `None` for a topic that may be subscribed, whose offsets never
-    /// expire.
-    fn retention_start(&self, topic: &str, offset: &StoredOffset) -> Option<TimestampMs> {
-        let empty_since = match self {
-            GroupMembers::Classic(classic) if classic.protocol_type.is_empty() => None,
+    /// Returns the topics that members may read, whose offsets never expire. Returns `None` if that
+    /// may be any topic.
+    fn topics_in_use(&self) -> Option<BTreeSet<&str>> {
+        match self {
+            GroupMembers::Classic(classic) if classic.protocol_type.is_empty() => {
+                Some(BTreeSet::new())
+            }
             GroupMembers::Classic(classic) => match classic.state() {
-                ClassicGroupState::Empty => Some(classic.state_since),
-                ClassicGroupState::Stable
-                    if classic.has_consumer_protocol_type() && !classic.is_subscribed_to(topic) =>
-                {
-                    None
+                ClassicGroupState::Empty => Some(BTreeSet::new()),
+                ClassicGroupState::Stable if classic.has_consumer_protocol_type() => {
+                    classic.subscribed_topics()
                 }
-                _ => return None,
+                _ => None,
             },
-            GroupMembers::Consumer(consumer) if consumer.subscribes(topic) => return None,
+            GroupMembers::Consumer(consumer) => {
+                let names = consumer.subscribed_topics().into_iter();
+                Some(names.map(String::as_str).collect_tree())
+            }
+            GroupMembers::Streams(streams) => {
+                Some(streams.input_topics().map(String::as_str).collect_tree())
+            }
+            GroupMembers::Share(_) => Some(BTreeSet::new()),
+        }
+    }
+
+    /// Returns the time from which an offset ages: its commit, or when the group became empty if
+    /// that is later.
+    fn retention_start(&self, offset: &StoredOffset) -> TimestampMs {
+        let empty_since = match self {
+            GroupMembers::Classic(classic)
+                if classic.state() == ClassicGroupState::Empty
+                    && !classic.protocol_type.is_empty() =>
+            {
+                Some(classic.state_since)
+            }
             GroupMembers::Consumer(consumer) => consumer.empty_since(),
-            GroupMembers::Streams(streams) if streams.subscribes(topic) => return None,
             GroupMembers::Streams(streams) => streams.empty_since(),
-            GroupMembers::Share(_) => None,
+            GroupMembers::Classic(_) | GroupMembers::Share(_) => None,
         };
 
         match empty_since {
-            Some(empty_since) => Some(empty_since.max(offset.commit_time)),
-            None => Some(offset.commit_time),
+            Some(empty_since) => empty_since.max(offset.commit_time),
+            None => offset.commit_time,
         }
     }
 }
@@ -462,11 +483,17 @@ impl CoordinatedGroup {
 
         let retention = cx.settings().offsets_retention;
         let deletion_time = cx.env.deletion_time;
+        // Collecting the topics visits every member, so it waits for an offset that is old enough.
+        let topics_in_use = LazyCell::new(|| self.members.topics_in_use());
+        cx.work += self.offsets.committed_count();
         self.offsets.expire(
             &self.id,
-            |topic, offset| match self.members.retention_start(topic, offset) {
-                Some(since) => offset.has_expired(since, retention, deletion_time),
-                None => false,
+            |topic, offset| {
+                let since = self.members.retention_start(offset);
+                offset.has_expired(since, retention, deletion_time)
+                    && topics_in_use
+                        .as_ref()
+                        .is_some_and(|used| !used.contains(topic))
             },
             &mut cx.records,
         );

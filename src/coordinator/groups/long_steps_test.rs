@@ -206,6 +206,25 @@ fn patterns() {
 
 #[test]
 #[ignore = "needs an idle machine: `just test-timed` runs it"]
+fn the_longest_pattern() {
+    let mut steps = LongestSteps::default();
+    let names: Vec<String> = (0..1_800).map(|n| format!("tenant-{n:04}-kind1")).collect();
+    let mut harness = harness_with_many_topics();
+    let mut client = consumer(0, Vec::new());
+
+    steps.measure("a pattern lists 1,800 names", || {
+        for _ in 0..2 {
+            let request = pattern_request(&client, "g", &names.join("|"));
+            client.send(&mut harness, request).unwrap();
+            harness.advance_ms(5_000);
+        }
+    });
+    assert_eq!(client.owned.len(), 1_000);
+    steps.assert_short();
+}
+
+#[test]
+#[ignore = "needs an idle machine: `just test-timed` runs it"]
 fn many_groups() {
     let mut steps = LongestSteps::default();
     let mut harness = harness_with_many_topics();
@@ -220,6 +239,7 @@ fn many_groups() {
         for _ in 0..2 {
             let request = pattern_request(&client, &group, &pattern);
             client.send(&mut harness, request).unwrap();
+            harness.advance_ms(1);
         }
         hold(&mut harness, pattern_request(&client, &group, &pattern));
     }

@@ -26,6 +26,7 @@ mod share_requests;
 mod snapshot;
 mod state;
 mod streams;
+mod topic_sets;
 
 #[cfg(test)]
 mod classic_test;
@@ -33,6 +34,8 @@ mod classic_test;
 mod clients;
 #[cfg(test)]
 mod consumer_test;
+#[cfg(test)]
+mod divided_steps_test;
 #[cfg(test)]
 mod holds_test;
 #[cfg(test)]

@@ -11,11 +11,12 @@ use super::{
     DeleteOffsets, FetchedTopicOffsets, GroupCoordinator, GroupReply, OffsetCommitParams,
     OffsetFetchParams, TransactionalCommit, records,
 };
+use crate::work::{ITEM_WORK, STEP_WORK_MAX};
 use crate::{
     CoordinatorEffect, CoordinatorEnv, CoordinatorMarker, CoordinatorToken, Error, Result,
 };
 
-/// The number of groups that one step scans for offsets of deleted topics.
+/// The most groups that one step scans for offsets of deleted topics.
 const PRUNE_GROUPS_PER_STEP: usize = 1_000;
 
 /// An incremental scan of all groups that removes the offsets of deleted topics.
@@ -253,8 +254,10 @@ impl GroupCoordinator {
             .collect();
 
         let mut records = Vec::new();
+        let mut last_group = None;
         for group_id in &ids {
             if let Some(group) = self.groups.get_mut(group_id) {
+                self.step_work += group.offsets.committed_count();
                 group.offsets.remove_matching(
                     group_id,
                     |_, offset| topics.contains(&offset.topic_id),
@@ -262,13 +265,18 @@ impl GroupCoordinator {
                 );
             }
             self.drop_if_disposable(group_id);
+
+            last_group = Some(group_id);
+            if self.step_work + records.len() * ITEM_WORK >= STEP_WORK_MAX {
+                break;
+            }
         }
 
         // More groups may follow a full batch.
-        if ids.len() == PRUNE_GROUPS_PER_STEP {
+        if ids.len() == PRUNE_GROUPS_PER_STEP || last_group != ids.last() {
             self.deleted_topic_sweeps.push_front(DeletedTopicsSweep {
                 topics,
-                last_group: ids.last().cloned(),
+                last_group: last_group.cloned(),
             });
         }
 

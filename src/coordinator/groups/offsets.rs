@@ -191,6 +191,11 @@ impl GroupOffsets {
         self.committed.is_empty() && self.pending.is_empty()
     }
 
+    /// Returns the number of committed offsets.
+    pub(super) fn committed_count(&self) -> usize {
+        self.committed.values().map(BTreeMap::len).sum()
+    }
+
     /// Returns each committed offset as its topic and a line of text. The sequence is omitted,
     /// since a replay renumbers it.
     #[cfg(test)]

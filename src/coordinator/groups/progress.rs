@@ -136,7 +136,7 @@ impl CoordinatedGroup {
         }
     }
 
-    fn member_count(&self) -> u32 {
+    pub(super) fn member_count(&self) -> u32 {
         let count = match &self.members {
             GroupMembers::Classic(classic) => classic.member_count(),
             GroupMembers::Consumer(consumer) => consumer.member_count(),

@@ -14,6 +14,9 @@ use super::reconciliation::{
 };
 use crate::{Error, Result};
 
+/// The most expired members that one step removes. The group's timer stays due for the others.
+const EXPIRIES_PER_STEP_MAX: usize = 250;
+
 /// The set of partitions or tasks that a member of type `M` can be assigned.
 type Assigned<M> = <M as ReconciledMember>::Assigned;
 /// The epoch and the current assignment of a member of type `M`.
@@ -326,7 +329,8 @@ pub(super) trait ReconciledGroup {
         }
     }
 
-    /// Removes the members whose session or rebalance timeout has expired. Returns their number.
+    /// Removes the members whose session or rebalance timeout has expired, up to
+    /// [`EXPIRIES_PER_STEP_MAX`]. Returns their number.
     fn remove_expired_members(&mut self, cx: &mut GroupContext<'_>) -> usize {
         let expired: Vec<String> = self
             .common()
@@ -334,6 +338,7 @@ pub(super) trait ReconciledGroup {
             .iter()
             .filter(|(_, member)| member.expires_at() <= cx.now())
             .map(|(id, _)| id.clone())
+            .take(EXPIRIES_PER_STEP_MAX)
             .collect();
 
         for id in &expired {
@@ -350,20 +355,21 @@ pub(super) trait ReconciledGroup {
         }
     }
 
-    /// Sets the target for the current epoch, and stores the members' parts that have changed.
-    fn replace_target(
+    /// Sets the target for the current epoch, and stores the members' parts that have changed. A
+    /// member that `target` omits keeps its part.
+    fn apply_target(
         &mut self,
         target: BTreeMap<String, Assigned<Self::Member>>,
         cx: &mut GroupContext<'_>,
     ) {
-        for (id, assignment) in &target {
-            if self.common().target.get(id) != Some(assignment) {
-                self.store_target(id, assignment, cx);
+        for (id, assignment) in target {
+            if self.common().target.get(&id) != Some(&assignment) {
+                self.store_target(&id, &assignment, cx);
+                self.common_mut().target.insert(id, assignment);
             }
         }
 
         let common = self.common_mut();
-        common.target = target;
         common.target_epoch = common.epoch;
     }
 

@@ -8,6 +8,7 @@ use corelog_base::{CollectTree, Monotonic, TopicId};
 use super::consumer::Assignment;
 use super::cx::GroupContext;
 use super::share_records as records;
+use super::topic_sets::{TopicSet, TopicSets, distinct_subscriptions};
 use super::{
     MemberClient, MemberHeartbeatResult, ShareGroupDescription, ShareHeartbeat,
     ShareMemberDescription,
@@ -19,7 +20,7 @@ use crate::{CoordinatorEnv, Error, Result, TopicCatalog};
 pub(super) struct ShareGroupMember {
     pub(super) client: MemberClient,
     pub(super) rack: Option<String>,
-    pub(super) subscribed_topics: BTreeSet<String>,
+    pub(super) subscribed_topics: TopicSet,
     pub(super) epoch: i32,
     /// The epoch before the current one, which is still accepted in case a response was lost.
     pub(super) previous_epoch: i32,
@@ -35,6 +36,7 @@ pub(super) struct ShareGroup {
     /// The group epoch, which every change of members, subscriptions or topics raises.
     pub(super) epoch: i32,
     pub(super) members: BTreeMap<String, ShareGroupMember>,
+    pub(super) topic_sets: TopicSets,
     /// The target assignment of each member in the group's epoch.
     pub(super) target: BTreeMap<String, Assignment>,
     /// The partitions that were ever assigned or given a start offset, with each topic's name.
@@ -97,7 +99,8 @@ impl ShareGroup {
             member.rack.clone_from(&request.rack);
         }
         if let Some(topics) = &request.topics {
-            member.subscribed_topics = topics.iter().cloned().collect_tree();
+            let topics = TopicSet::new(topics.iter().cloned().collect_tree());
+            member.subscribed_topics = self.topic_sets.share(topics);
         }
 
         let has_new_subscription = member.subscribed_topics != previous.subscribed_topics;
@@ -184,6 +187,7 @@ impl ShareGroup {
     /// Raises the group epoch, and computes and stores a new target assignment.
     fn bump_epoch(&mut self, cx: &mut GroupContext<'_>) {
         self.topics_changed = false;
+        self.topic_sets.drop_unused();
         self.epoch += 1;
         cx.store(records::group_epoch_record(&self.id, self.epoch));
 
@@ -202,54 +206,55 @@ impl ShareGroup {
     /// Assigns each topic's partitions to its subscribers round-robin, until every partition has a
     /// member and every member has a partition.
     fn compute_target(&self, env: &CoordinatorEnv<'_>) -> BTreeMap<String, Assignment> {
-        let mut target: BTreeMap<String, Assignment> = self
-            .members
-            .keys()
-            .map(|id| (id.clone(), Assignment::default()))
-            .collect_tree();
-        let topics: BTreeSet<&String> = self
-            .members
-            .values()
-            .flat_map(|member| &member.subscribed_topics)
-            .collect_tree();
+        let members = self.members.values();
+        let subscriptions = distinct_subscriptions(members.map(|m| (&m.subscribed_topics, None)));
 
-        for name in topics {
-            let Some((topic, count)) = env.topics.by_name(name) else {
-                continue;
-            };
-            let subscribers: Vec<&String> = self
-                .members
-                .iter()
-                .filter(|(_, member)| member.subscribed_topics.contains(name))
-                .map(|(id, _)| id)
-                .collect();
-
-            let count = count as usize;
-            for turn in 0..count.max(subscribers.len()) {
-                let partition = turn % count.max(1);
-                let subscriber_index = turn % subscribers.len().max(1);
-                if let Some(subscriber) = subscribers.get(subscriber_index)
-                    && let Some(assignment) = target.get_mut(*subscriber)
-                    && let Ok(partition) = i32::try_from(partition)
-                {
-                    assignment.insert(topic, partition);
-                }
+        // The partition count and the subscribers of each topic.
+        let mut topics: BTreeMap<TopicId, (u32, Vec<usize>)> = BTreeMap::new();
+        for subscription in &subscriptions {
+            let names = subscription.topics.iter();
+            for (topic, count) in names.filter_map(|name| env.topics.by_name(name)) {
+                let (_, subscribers) = topics.entry(topic).or_insert((count, Vec::new()));
+                subscribers.extend(&subscription.members);
             }
         }
 
-        target
+        let mut partitions = vec![Vec::new(); self.members.len()];
+        for (topic, (count, mut subscribers)) in topics {
+            subscribers.sort_unstable();
+            let turn_count = subscribers.len().max(count as usize);
+            let indexes = (0..i32::try_from(count).unwrap_or(i32::MAX)).cycle();
+            for (subscriber, index) in subscribers.iter().cycle().zip(indexes).take(turn_count) {
+                partitions[*subscriber].push((topic, index));
+            }
+        }
+
+        let assignments = partitions.into_iter().map(Assignment::from);
+        self.members.keys().cloned().zip(assignments).collect_tree()
     }
 
-    /// Adds the target's partitions to the initialized ones, and stores them if any is new.
+    /// Adds the partitions of the subscribed topics to the initialized ones, and stores them if any
+    /// is new. The target has all these partitions.
     fn initialize_assigned_partitions(&mut self, cx: &mut GroupContext<'_>) {
+        let members = self.members.values();
+        let subscriptions = distinct_subscriptions(members.map(|m| (&m.subscribed_topics, None)));
+        let names: BTreeSet<&String> = subscriptions.iter().flat_map(|s| s.topics).collect_tree();
+
         let mut has_grown = false;
-        for (topic, partition) in self.target.values().flat_map(Assignment::iter) {
-            let name = cx.env.topics.by_id(topic).map(|(name, _)| name.to_owned());
+        for name in names {
+            let Some((topic, count)) = cx.env.topics.by_name(name) else {
+                continue;
+            };
             let (_, partitions) = self
                 .initialized_partitions
                 .entry(topic)
-                .or_insert_with(|| (name.unwrap_or_default(), BTreeSet::new()));
-            has_grown |= partitions.insert(partition);
+                .or_insert_with(|| (name.clone(), BTreeSet::new()));
+
+            let indexes = 0..i32::try_from(count).unwrap_or(i32::MAX);
+            if partitions.range(indexes.clone()).count() < indexes.len() {
+                partitions.extend(indexes);
+                has_grown = true;
+            }
         }
 
         if has_grown {

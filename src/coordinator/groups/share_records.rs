@@ -19,6 +19,7 @@ use super::MemberClient;
 use super::consumer::Assignment;
 use super::records::expect_encoded;
 use super::share::{ShareGroup, ShareGroupMember};
+use super::topic_sets::TopicSet;
 use crate::CoordinatorRecord;
 
 fn new_record(key: Bytes, value: Option<Bytes>) -> CoordinatorRecord {
@@ -63,20 +64,20 @@ fn assignment_to_wire(assignment: &Assignment) -> Array<'static, MemberTopicPart
         .topics()
         .map(|(topic_id, partitions)| MemberTopicPartitions {
             topic_id,
-            partitions: partitions.iter().copied().collect(),
+            partitions: partitions.collect(),
         })
         .collect()
 }
 
 /// Converts the partitions of a record to an assignment.
 fn assignment_from_wire(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
-    let mut assigned = Assignment::default();
+    let mut assigned = Vec::new();
     for topic in topics.iter() {
         for partition in topic.partitions.iter() {
-            assigned.insert(topic.topic_id, partition);
+            assigned.push((topic.topic_id, partition));
         }
     }
-    assigned
+    assigned.into()
 }
 
 pub(super) fn group_epoch_record(group: &str, epoch: i32) -> CoordinatorRecord {
@@ -234,11 +235,9 @@ impl ShareGroup {
                     id: value.client_id.to_owned(),
                     host: value.client_host.to_owned(),
                 };
-                member.subscribed_topics = value
-                    .subscribed_topic_names
-                    .iter()
-                    .map(str::to_owned)
-                    .collect_tree();
+                let names = value.subscribed_topic_names.iter().map(str::to_owned);
+                member.subscribed_topics =
+                    self.topic_sets.share(TopicSet::new(names.collect_tree()));
             }
             (OffsetsKey::ShareGroupMemberMetadata(key), None) => {
                 self.members.remove(key.member_id);

@@ -15,6 +15,7 @@ use super::{
     ClassicHeartbeat, ConsumerHeartbeat, GroupReply, GroupRequest, JoinGroupParams,
     LeaveGroupParams, ListGroupsFilter, StreamsHeartbeat, SyncGroupParams,
 };
+use crate::work::{ITEM_WORK, STEP_WORK_MAX};
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
     CoordinatorRequest, CoordinatorToken, Error, ProgressCursor, ProgressPage, ReplayedRecord,
@@ -27,7 +28,7 @@ const GROUPS_MAX: usize = 200_000;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// How long a group waits for its next tick, if it is still due after a tick.
 const REPEATED_TICK_DELAY: Duration = Duration::from_millis(100);
-/// The number of groups that one step scans for expired offsets.
+/// The most groups that one step scans for expired offsets.
 const EXPIRY_GROUPS_PER_STEP: usize = 100;
 
 /// The state machine for all groups and offsets in one partition of `__consumer_offsets`.
@@ -44,6 +45,8 @@ pub struct GroupCoordinator {
     pub(super) deleted_topic_sweeps: VecDeque<DeletedTopicsSweep>,
     pub(super) mirror_notes: MirrorNotes,
     expiry: ExpirySweep,
+    /// The work of the current step so far, in the units of [`crate::work`].
+    pub(super) step_work: usize,
 }
 
 /// The progress of the periodic scan of all groups for expired offsets.
@@ -67,6 +70,7 @@ impl GroupCoordinator {
             deleted_topic_sweeps: VecDeque::new(),
             mirror_notes: MirrorNotes::default(),
             expiry: ExpirySweep::default(),
+            step_work: 0,
         }
     }
 
@@ -90,20 +94,31 @@ impl GroupCoordinator {
             consumer.finish_step(&mut cx);
         }
 
-        // A timer only moves earlier. If it fires too early, the tick schedules the next one.
-        if let Some(next_tick) = cx.next_tick
-            && group
-                .next_tick
-                .is_none_or(|scheduled| next_tick < scheduled)
-        {
-            if let Some(scheduled) = group.next_tick.replace(next_tick) {
-                self.timers.remove(&(scheduled, group_id.to_owned()));
-            }
-            self.timers.insert((next_tick, group_id.to_owned()));
+        self.step_work +=
+            cx.work + group.member_count() as usize + (1 + cx.records.len()) * ITEM_WORK;
+        let next_tick = cx.next_tick;
+        cx.finish(effects);
+
+        if let Some(next_tick) = next_tick {
+            self.schedule_tick(group_id, next_tick);
+        }
+        Ok(output)
+    }
+
+    /// Sets a group's timer. A timer only moves earlier: if it fires too early, the tick schedules
+    /// the next one.
+    fn schedule_tick(&mut self, group_id: &str, due: Monotonic) {
+        let Some(group) = self.groups.get_mut(group_id) else {
+            return;
+        };
+        if group.next_tick.is_some_and(|scheduled| scheduled <= due) {
+            return;
         }
 
-        cx.finish(effects);
-        Ok(output)
+        if let Some(scheduled) = group.next_tick.replace(due) {
+            self.timers.remove(&(scheduled, group_id.to_owned()));
+        }
+        self.timers.insert((due, group_id.to_owned()));
     }
 
     /// Creates an empty group in memory, unless it exists.
@@ -270,7 +285,7 @@ impl GroupCoordinator {
         token: CoordinatorToken,
         effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
-        request.validate()?;
+        request.validate(&env.settings.groups)?;
         if request.epoch == 0 {
             self.ensure_group(&request.group, env.wall)?;
         }
@@ -329,7 +344,7 @@ impl GroupCoordinator {
         let group = self.groups.get(group_id).ok_or(Error::GroupNotFound)?;
         match &group.members {
             GroupMembers::Consumer(consumer) => {
-                let description = consumer.describe(env.topics);
+                let description = consumer.describe(env);
                 Ok(GroupReply::DescribedConsumer(description))
             }
             _ => Err(Error::GroupNotFound),
@@ -404,8 +419,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Notifies all groups that topics have changed. A group with held heartbeats reacts at once,
-    /// and any other at its next heartbeat.
+    /// Notifies all groups that topics have changed. A group with held heartbeats reacts in this
+    /// step or at a tick that is due at once, and any other at its next heartbeat.
     fn handle_topics_changed(
         &mut self,
         env: &CoordinatorEnv<'_>,
@@ -413,26 +428,30 @@ impl GroupCoordinator {
     ) {
         let mut waiting = Vec::new();
         for (group_id, group) in &mut self.groups {
-            match &group.members {
-                GroupMembers::Consumer(consumer) if consumer.has_held_heartbeats() => {
-                    waiting.push(group_id.clone())
-                }
-                _ => group.mark_topics_changed(),
+            group.mark_topics_changed();
+            if let GroupMembers::Consumer(consumer) = &group.members
+                && consumer.has_held_heartbeats()
+            {
+                waiting.push(group_id.clone());
             }
         }
 
         // These groups need a whole step, whose end pushes the new assignments.
         for group_id in waiting {
-            let outcome = self.with_group(&group_id, env, effects, |group, _| {
-                group.mark_topics_changed()
-            });
-            outcome.expect("the group was just listed");
+            if self.step_work < STEP_WORK_MAX {
+                let outcome = self.with_group(&group_id, env, effects, |_, _| {});
+                outcome.expect("the group was just listed");
+            } else {
+                self.schedule_tick(&group_id, env.now);
+            }
         }
     }
 
-    /// Runs the due timers of groups, and one step of each due background scan.
+    /// Runs the due timers of groups up to the limit of work, and one step of each due background
+    /// scan.
     fn tick(&mut self, env: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
-        while let Some((due, group_id)) = self.timers.first().cloned()
+        while self.step_work < STEP_WORK_MAX
+            && let Some((due, group_id)) = self.timers.first().cloned()
             && due <= env.now
         {
             self.timers.pop_first();
@@ -482,6 +501,7 @@ impl GroupCoordinator {
             .take(EXPIRY_GROUPS_PER_STEP)
             .collect();
 
+        let mut last_group = None;
         for group_id in &ids {
             let vacant = self.with_group(group_id, env, effects, |group, cx| {
                 group.expire_offsets(cx);
@@ -492,6 +512,11 @@ impl GroupCoordinator {
             });
             if vacant.expect("the group was just listed") {
                 self.remove_group(group_id);
+            }
+
+            last_group = Some(group_id);
+            if self.step_work >= STEP_WORK_MAX {
+                break;
             }
         }
 
@@ -505,11 +530,11 @@ impl GroupCoordinator {
             });
         }
 
-        // A short batch ends the scan. After a full one, the scan stays due.
-        if ids.len() < EXPIRY_GROUPS_PER_STEP {
+        // The end of a short batch is the end of the scan. Otherwise the scan stays due.
+        if ids.len() < EXPIRY_GROUPS_PER_STEP && last_group == ids.last() {
             self.expiry.due = Some(env.now + EXPIRY_INTERVAL);
         } else {
-            self.expiry.last_group = ids.last().cloned();
+            self.expiry.last_group = last_group.cloned();
         }
     }
 }
@@ -566,6 +591,7 @@ impl Coordinator for GroupCoordinator {
         event: CoordinatorEvent,
         effects: &mut Vec<CoordinatorEffect>,
     ) {
+        self.step_work = 0;
         match event {
             CoordinatorEvent::Request { token, request } => match request {
                 CoordinatorRequest::Group(request) => {

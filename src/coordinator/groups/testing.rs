@@ -2,6 +2,7 @@
 //! a log, from which another coordinator can be loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, ControlFlow};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,10 +49,15 @@ impl TopicCatalog for TestTopics {
         self.1
     }
 
-    fn for_each_topic(&self, visit: &mut dyn FnMut(&str, TopicId, u32)) {
-        for (name, (id, count)) in &self.0 {
-            visit(name, *id, *count);
-        }
+    fn visit_topics_after(
+        &self,
+        after: &str,
+        visit: &mut dyn FnMut(&str) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let mut topics = self
+            .0
+            .range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
+        topics.try_for_each(|(name, _)| visit(name))
     }
 }
 

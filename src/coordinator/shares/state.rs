@@ -12,6 +12,7 @@ use super::records::snapshot_key;
 use super::{
     AcknowledgeParams, NextOffsetParams, SharePartitionKey, ShareStateReply, ShareStateRequest,
 };
+use crate::work::{ITEM_WORK, STEP_WORK_MAX};
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
     CoordinatorRecord, CoordinatorReply, CoordinatorRequest, Error, GroupPartitionProgress,
@@ -271,10 +272,14 @@ impl ShareCoordinator {
     }
 
     /// Releases the records whose locks have expired. After a late tick, renews the locks instead.
+    /// The timers beyond the limit of work stay due.
     fn tick(&mut self, cx: &CoordinatorEnv<'_>, records: &mut Vec<CoordinatorRecord>) {
-        while let Some((due, key)) = self.timers.first().cloned()
+        let mut work = 0;
+        while work < STEP_WORK_MAX
+            && let Some((due, key)) = self.timers.first().cloned()
             && due <= cx.now
         {
+            work += ITEM_WORK;
             self.timers.pop_first();
             self.check_leader_change(cx, &key);
 
@@ -283,6 +288,7 @@ impl ShareCoordinator {
                 && partition.timer == Some(due)
             {
                 partition.timer = None;
+                work += partition.open.len();
                 let settings = &share_settings(cx, &key);
                 if cx.is_late(due) {
                     partition.renew_all_locks(cx.now, settings);

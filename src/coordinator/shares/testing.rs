@@ -39,8 +39,6 @@ impl TopicCatalog for FixedLeaderEpoch {
         None
     }
 
-    fn for_each_topic(&self, _: &mut dyn FnMut(&str, TopicId, u32)) {}
-
     fn leader_epoch(&self, _: TopicId, _: PartitionIndex) -> Option<LeaderEpoch> {
         Some(LeaderEpoch(self.0))
     }

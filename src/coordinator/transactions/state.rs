@@ -11,6 +11,7 @@ use super::{
     DescribeTxnParams, InitProducerParams, ListTxnsFilter, TxnDescription, TxnOverview, TxnReply,
     TxnRequest, TxnResolution, WrittenMarkers, records,
 };
+use crate::pattern::{Alphabet, NameMatcher};
 use crate::{
     Coordinator, CoordinatorEffect, CoordinatorEnv, CoordinatorEvent, CoordinatorMarker,
     CoordinatorRecord, CoordinatorReply, CoordinatorRequest, CoordinatorToken, Error,
@@ -27,6 +28,11 @@ const STALL_GRACE_PERIOD: Duration = Duration::from_secs(10);
 const EXPIRY_SCAN_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The number of transactional ids that one step checks for expiry.
 const EXPIRY_IDS_PER_STEP: usize = 1_000;
+/// The most timers that one tick handles. The others stay due.
+const TIMERS_PER_STEP_MAX: usize = 256;
+/// The work after which ListTransactions refuses its pattern as too costly, in the units of
+/// [`crate::work`]. A list can't be divided among steps.
+const LIST_PATTERN_WORK_MAX: usize = 500_000;
 /// The pause between two steps of a scan for expired ids.
 const EXPIRY_STEP_PAUSE: Duration = Duration::from_millis(100);
 
@@ -364,11 +370,12 @@ impl TransactionCoordinator {
 
     /// Lists the transactional ids that match all filters.
     fn list(&self, cx: &CoordinatorEnv<'_>, filter: &ListTxnsFilter) -> Result<TxnReply> {
-        let pattern = match filter.pattern.as_deref() {
+        let mut pattern = match filter.pattern.as_deref() {
             None | Some("") => None,
-            Some(pattern) => Some(crate::pattern::compile_anchored(pattern)?),
+            Some(pattern) => Some(NameMatcher::new(pattern, Alphabet::Unicode)?),
         };
 
+        let mut pattern_work = 0;
         let mut listed = Vec::new();
         for (id, transaction) in &self.transactions {
             let state = transaction.phase.name();
@@ -385,13 +392,18 @@ impl TransactionCoordinator {
             if has_state
                 && has_producer
                 && is_old_enough
-                && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id))
+                && pattern.as_mut().is_none_or(|pattern| pattern.matches(id))
             {
                 listed.push(TxnOverview {
                     transactional_id: id.clone(),
                     producer,
                     state,
                 });
+            }
+
+            pattern_work += pattern.as_mut().map_or(0, NameMatcher::take_work);
+            if pattern_work > LIST_PATTERN_WORK_MAX {
+                return Err(Error::InvalidRegularExpression);
             }
         }
 
@@ -401,9 +413,12 @@ impl TransactionCoordinator {
     /// Aborts transactions that have timed out, fails requests that have waited too long, and
     /// continues the scan for expired ids.
     fn tick(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
-        while let Some((due, id)) = self.timers.first().cloned()
+        let mut timer_count = 0;
+        while timer_count < TIMERS_PER_STEP_MAX
+            && let Some((due, id)) = self.timers.first().cloned()
             && due <= cx.now
         {
+            timer_count += 1;
             self.timers.pop_first();
             self.abort_if_timed_out(cx, &id, effects);
 
@@ -562,10 +577,16 @@ impl Coordinator for TransactionCoordinator {
     fn replay_marker(&mut self, _marker: &CoordinatorMarker) {}
 
     fn loaded(&mut self, cx: &CoordinatorEnv<'_>, effects: &mut Vec<CoordinatorEffect>) {
-        let ids: Vec<String> = self.transactions.keys().cloned().collect();
-        for id in ids {
-            self.set_timer(cx, &id);
+        let mut timers = Vec::new();
+        for (id, transaction) in &mut self.transactions {
+            if transaction.is_open() {
+                let abort_at = transaction.compute_abort_time(cx);
+                transaction.abort_at = Some(abort_at);
+                timers.push((abort_at, id.clone()));
+            }
         }
+        // Building the set at once is several times faster than inserting each timer.
+        self.timers = BTreeSet::from_iter(timers);
 
         // The previous coordinator may not have written all markers.
         for (id, transaction) in &self.transactions {

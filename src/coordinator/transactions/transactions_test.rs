@@ -599,3 +599,40 @@ fn ids_that_nobody_uses_expire() {
     harness.reload();
     assert_eq!(harness.state("open"), "Ongoing");
 }
+
+#[test]
+fn many_timeouts_are_handled_in_several_ticks() {
+    let mut harness = TxnHarness::new();
+    for index in 0..600 {
+        let id = format!("id-{index}");
+        let producer = harness.init(&id, None).unwrap();
+        harness.add(&id, producer, TxnProtocol::Classic).unwrap();
+    }
+
+    harness.now = harness.now + Duration::from_secs(60);
+    harness.tick();
+    assert!((1..600).contains(&harness.markers.len()));
+    harness.advance(Duration::ZERO);
+    assert_eq!(harness.markers.len(), 600);
+}
+
+#[test]
+fn a_list_refuses_a_pattern_that_is_too_costly() {
+    let mut harness = TxnHarness::new();
+    let mut random = corelog_base::Random::new(1);
+    for _ in 0..2_000 {
+        let id = format!("{:064b}", random.next_u64());
+        harness.init(&id, None).unwrap();
+    }
+
+    let mut list = |pattern: &str| {
+        let filter = ListTxnsFilter {
+            pattern: Some(pattern.to_owned()),
+            ..ListTxnsFilter::default()
+        };
+        harness.request(TxnRequest::List(filter)).map(drop)
+    };
+    assert_eq!(list(".*1.{3}"), Ok(()));
+    // Almost every character of every id leads to a new state.
+    assert_eq!(list(".*1.{60}"), Err(Error::InvalidRegularExpression));
+}

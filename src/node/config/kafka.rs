@@ -84,7 +84,10 @@ pub(super) fn translate_setting(name: &str, value: &str) -> Translation {
     }
 
     // Earlier versions started with any value of these configs.
-    if (name.starts_with("log.local.retention.") || name.starts_with("remote.log.manager."))
+    let was_unchecked = name.starts_with("log.local.retention.")
+        || name.starts_with("remote.log.manager.")
+        || name == "group.consumer.assignors";
+    if was_unchecked
         && let Some(Err(message)) = definition.map(|definition| definition.parse(value))
     {
         return Translation::Ignored(message);

@@ -77,6 +77,10 @@ const HINT_CREATE_USERS: &str =
 const REASON_NODE_CERTIFICATES: &str = "nodes authenticate each other by certificates";
 const REASON_NO_JAVA_CLASSES: &str =
     "corelog runs no Java classes: leave it out if you can do without";
+const HINT_USE_GROUP_MAX_SIZE: &str = "use group.max.size, which limits groups of all types";
+const REASON_ASSIGNED_AT_ONCE: &str = "each change of a group is assigned at once";
+const REASON_NO_WARMUP: &str = "tasks move without a warm-up";
+const REASON_NO_PLUGINS: &str = "corelog runs no Java classes";
 const HINT_USE_LISTENERS: &str = "write listeners=PLAINTEXT://HOST:PORT (kafka.listen)";
 const HINT_USE_ADVERTISED_LISTENERS: &str =
     "write advertised.listeners=PLAINTEXT://HOST:PORT (kafka.advertise)";
@@ -139,10 +143,67 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "follower.fetch.last.tiered.offset.enable",
         "a new replica receives only local records",
     ),
-    ignored("group.consumer.", REASON_AUTOMATIC),
+    ignored("group.consumer.", REASON_ASSIGNED_AT_ONCE),
+    ignored("group.consumer.max.size", HINT_USE_GROUP_MAX_SIZE),
+    unless(
+        "bidirectional",
+        ignored(
+            "group.consumer.migration.policy",
+            "groups always migrate in both directions",
+        ),
+    ),
+    ignored(
+        "group.consumer.regex.refresh.interval.ms",
+        "patterns are matched whenever topics or ACLs change",
+    ),
     ignored("group.coordinator.", HINT_USE_CORES),
-    ignored("group.share.", REASON_AUTOMATIC),
-    ignored("group.streams.", REASON_AUTOMATIC),
+    ignored(
+        "group.coordinator.rebalance.protocols",
+        "all group protocols are always enabled",
+    ),
+    ignored("group.share.", REASON_ASSIGNED_AT_ONCE),
+    unless(
+        "simple",
+        ignored("group.share.assignors", "share groups have one assignor"),
+    ),
+    ignored("group.share.dlq.manager.class.name", REASON_NO_PLUGINS),
+    ignored("group.share.initialize.retry.interval.ms", REASON_AUTOMATIC),
+    ignored("group.share.max.share.sessions", REASON_RESOURCE_LIMITS),
+    ignored("group.share.max.size", HINT_USE_GROUP_MAX_SIZE),
+    ignored("group.share.persister.class.name", REASON_NO_PLUGINS),
+    ignored("group.streams.", REASON_NO_WARMUP),
+    ignored(
+        "group.streams.assignment.interval.ms",
+        REASON_ASSIGNED_AT_ONCE,
+    ),
+    ignored(
+        "group.streams.assignor.offload.enable",
+        REASON_ASSIGNED_AT_ONCE,
+    ),
+    unless(
+        "sticky",
+        ignored(
+            "group.streams.assignors",
+            "streams groups have one assignor",
+        ),
+    ),
+    ignored(
+        "group.streams.max.assignment.interval.ms",
+        REASON_ASSIGNED_AT_ONCE,
+    ),
+    ignored("group.streams.max.size", HINT_USE_GROUP_MAX_SIZE),
+    ignored(
+        "group.streams.min.assignment.interval.ms",
+        REASON_ASSIGNED_AT_ONCE,
+    ),
+    ignored(
+        "group.streams.rack.aware.assignment.tags",
+        "standbys are placed without regard to tags",
+    ),
+    ignored(
+        "group.streams.topology.description.plugin.class",
+        REASON_NO_PLUGINS,
+    ),
     refused("host.name", HINT_USE_LISTENERS),
     ignored("initial.broker.registration.timeout.ms", REASON_AUTOMATIC),
     ignored(
@@ -293,7 +354,7 @@ pub(super) static RULES: &[UnsupportedSettingRule] = &[
         "true",
         ignored(
             "transaction.partition.verification.enable",
-            REASON_AUTOMATIC,
+            "partitions are always verified",
         ),
     ),
     ignored("transaction.remove.expired.", REASON_AUTOMATIC),

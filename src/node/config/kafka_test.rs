@@ -39,6 +39,21 @@ fn only_configs_that_the_broker_obeys_count_as_applied() {
 }
 
 #[test]
+fn ignored_settings_of_groups_name_what_happens_instead() {
+    for (name, value, expected) in [
+        ("consumer.assignors", "com.example.Mine", "uniform, range"),
+        ("consumer.max.size", "10", "use group.max.size"),
+        ("consumer.migration.policy", "disabled", "both directions"),
+        ("streams.num.warmup.replicas", "4", "without a warm-up"),
+    ] {
+        match translate_setting(&format!("group.{name}"), value) {
+            Translation::Ignored(reason) => assert!(reason.contains(expected), "{name}: {reason}"),
+            other => panic!("{name}: {other:?}"),
+        }
+    }
+}
+
+#[test]
 fn settings_that_people_bring() {
     let ignored = |name, value, expected: &str| match translate_setting(name, value) {
         Translation::Ignored(reason) => assert!(reason.contains(expected), "{name}: {reason}"),

@@ -1,6 +1,6 @@
 //! The state of a classic group, its stored record, and the requests that cause no rebalance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -264,6 +264,20 @@ impl ClassicGroup {
                 Err(_) => true,
             }
         })
+    }
+
+    /// Returns the topics to which any member subscribes, or `None` if a subscription cannot be
+    /// decoded.
+    pub(in super::super) fn subscribed_topics(&self) -> Option<BTreeSet<&str>> {
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+
+        let mut topics = BTreeSet::new();
+        for member in self.members.values() {
+            let (_, metadata) = member.protocols.iter().find(|(name, _)| name == protocol)?;
+            let subscription = ConsumerProtocolSubscription::decode(metadata).ok()?;
+            topics.extend(subscription.topics.iter());
+        }
+        Some(topics)
     }
 
     /// Returns the topics in the members' assignments, with duplicates. Returns none unless the

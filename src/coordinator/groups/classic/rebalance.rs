@@ -167,11 +167,13 @@ impl ClassicGroup {
     /// Returns the protocol that most members prefer, among those that all support.
     pub(super) fn select_protocol(&self) -> Option<String> {
         let mut votes: BTreeMap<&str, u32> = BTreeMap::new();
+        let mut is_common: BTreeMap<&str, bool> = BTreeMap::new();
         for member in self.members.values() {
             let preferred = member.protocols.iter().find(|(name, _)| {
-                self.members
-                    .values()
-                    .all(|other| other.supports_protocol(name))
+                *is_common.entry(name).or_insert_with(|| {
+                    let mut members = self.members.values();
+                    members.all(|other| other.supports_protocol(name))
+                })
             });
             if let Some((name, _)) = preferred {
                 *votes.entry(name).or_default() += 1;

@@ -1,45 +1,40 @@
 //! A set of partitions, as assigned to a member.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use corelog_base::TopicId;
 
 use crate::TopicCatalog;
 use crate::groups::TopicPartitions;
 use crate::groups::reconciliation::AssignmentSet;
 
-/// A set of partitions, grouped by topic. It has no topic without partitions.
+/// A set of partitions, sorted by topic and partition. A group has thousands of these sets, so each
+/// is one allocation.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(in super::super) struct Assignment(BTreeMap<TopicId, BTreeSet<i32>>);
+pub(in super::super) struct Assignment(Vec<(TopicId, i32)>);
 
 impl Assignment {
-    pub(in super::super) fn insert(&mut self, topic: TopicId, partition: i32) {
-        self.0.entry(topic).or_default().insert(partition);
-    }
-
     pub(in super::super) fn contains(&self, topic: TopicId, partition: i32) -> bool {
-        let partitions = self.0.get(&topic);
-        partitions.is_some_and(|partitions| partitions.contains(&partition))
+        self.0
+            .binary_search_by_key(&sort_key(&(topic, partition)), sort_key)
+            .is_ok()
     }
 
     /// Returns every partition, in order.
     pub(in super::super) fn iter(&self) -> impl Iterator<Item = (TopicId, i32)> + '_ {
-        self.0
-            .iter()
-            .flat_map(|(topic, partitions)| partitions.iter().map(|p| (*topic, *p)))
+        self.0.iter().copied()
     }
 
     /// Returns each topic with its partitions.
-    pub(in super::super) fn topics(&self) -> impl Iterator<Item = (TopicId, &BTreeSet<i32>)> {
-        self.0
-            .iter()
-            .map(|(topic, partitions)| (*topic, partitions))
+    pub(in super::super) fn topics(
+        &self,
+    ) -> impl Iterator<Item = (TopicId, impl Iterator<Item = i32> + Clone)> {
+        let topics = self.0.chunk_by(|left, right| left.0 == right.0);
+        topics.map(|topic| (topic[0].0, topic.iter().map(|(_, partition)| *partition)))
     }
 
     /// Returns the partitions by topic, in the form of a heartbeat's reply.
     pub(in super::super) fn to_topic_list(&self) -> Vec<(TopicId, Vec<i32>)> {
         self.topics()
-            .map(|(topic, partitions)| (topic, partitions.iter().copied().collect()))
+            .map(|(topic, partitions)| (topic, partitions.collect()))
             .collect()
     }
 
@@ -48,14 +43,13 @@ impl Assignment {
         self.topics()
             .map(|(id, partitions)| {
                 let name = topics.by_id(id).map_or("", |(name, _)| name);
-                (id, name.to_owned(), partitions.iter().copied().collect())
+                (id, name.to_owned(), partitions.collect())
             })
             .collect()
     }
 
-    #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.iter().count()
+        self.0.len()
     }
 }
 
@@ -89,10 +83,19 @@ impl AssignmentSet for Assignment {
 
 impl FromIterator<(TopicId, i32)> for Assignment {
     fn from_iter<I: IntoIterator<Item = (TopicId, i32)>>(iter: I) -> Self {
-        let mut assignment = Assignment::default();
-        for (topic, partition) in iter {
-            assignment.insert(topic, partition);
-        }
-        assignment
+        Self::from(Vec::from_iter(iter))
     }
+}
+
+impl From<Vec<(TopicId, i32)>> for Assignment {
+    fn from(mut partitions: Vec<(TopicId, i32)>) -> Self {
+        partitions.sort_unstable_by_key(sort_key);
+        partitions.dedup();
+        Self(partitions)
+    }
+}
+
+/// Returns a key that sorts as the partition itself does, and is faster to compare.
+fn sort_key((topic, partition): &(TopicId, i32)) -> (u128, i32) {
+    (u128::from_be_bytes(topic.0), *partition)
 }

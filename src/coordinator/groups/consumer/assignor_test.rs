@@ -5,8 +5,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::{Random, TopicId};
 
 use super::Assignment;
-use super::assignor::{AssignorInput, assign};
+use super::assignor::{self, AssignorInput, AssignorMember, ResolvedSubscription};
 use crate::groups::reconciliation::AssignmentSet;
+
+/// The subscription and the previous target of each member, and the sizes of the topics.
+struct TestGroup<'a> {
+    subscriptions: &'a BTreeMap<String, BTreeSet<TopicId>>,
+    partition_counts: &'a BTreeMap<TopicId, u32>,
+    previous_target: &'a BTreeMap<String, Assignment>,
+}
+
+fn assign(name: &str, group: &TestGroup<'_>) -> BTreeMap<String, Assignment> {
+    let mut members = Vec::new();
+    let mut subscribers: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (id, topics) in group.subscriptions {
+        subscribers.entry(topics).or_default().push(members.len());
+        members.push(AssignorMember {
+            id,
+            instance: None,
+            previous_target: group.previous_target.get(id),
+        });
+    }
+
+    let subscriptions = subscribers.into_iter().map(|(topics, members)| {
+        let topics = topics
+            .iter()
+            .map(|id| (*id, group.partition_counts[id]))
+            .collect();
+        ResolvedSubscription { topics, members }
+    });
+    let subscriptions = subscriptions.collect();
+    assignor::assign(
+        name,
+        &AssignorInput {
+            members,
+            subscriptions,
+        },
+    )
+}
 
 fn topic(index: u8) -> TopicId {
     TopicId([index + 1; 16])
@@ -27,7 +63,7 @@ fn topics(counts: &[u32]) -> BTreeMap<TopicId, u32> {
 }
 
 /// Asserts that every subscribed partition is assigned to exactly one of its subscribers.
-fn check(input: &AssignorInput<'_>, target: &BTreeMap<String, Assignment>) {
+fn check(input: &TestGroup<'_>, target: &BTreeMap<String, Assignment>) {
     let mut seen = BTreeSet::new();
     for (id, assignment) in target {
         for (topic, partition) in assignment.iter() {
@@ -60,7 +96,7 @@ fn range_gives_neighbours() {
     let members = members(&[&[0, 1], &[0, 1]]);
     let partitions = topics(&[3, 3]);
     let previous = BTreeMap::new();
-    let input = AssignorInput {
+    let input = TestGroup {
         subscriptions: &members,
         partition_counts: &partitions,
         previous_target: &previous,
@@ -83,7 +119,7 @@ fn uniform_moves_only_what_it_must() {
     let eleven = members(&[&[0, 1][..]; 11]);
     let empty = BTreeMap::new();
 
-    let input = AssignorInput {
+    let input = TestGroup {
         subscriptions: &ten,
         partition_counts: &partitions,
         previous_target: &empty,
@@ -93,7 +129,7 @@ fn uniform_moves_only_what_it_must() {
     let counts = sizes(&first);
     assert!(counts.iter().all(|n| (10..=11).contains(n)), "{counts:?}");
 
-    let input = AssignorInput {
+    let input = TestGroup {
         subscriptions: &eleven,
         partition_counts: &partitions,
         previous_target: &first,
@@ -113,6 +149,8 @@ fn uniform_moves_only_what_it_must() {
 #[test]
 fn uniform_evens_out_among_readers_of_different_topics() {
     let mut random = Random::new(7);
+    // Each group starts from the target of the last one, which had other members and topics.
+    let mut previous = BTreeMap::new();
     for _ in 0..200 {
         let topic_count = random.below(5) + 1;
         let counts: Vec<u32> = (0..topic_count)
@@ -128,13 +166,13 @@ fn uniform_evens_out_among_readers_of_different_topics() {
 
         let members = members(&subscriptions);
         let partitions = topics(&counts);
-        let previous = BTreeMap::new();
-        let input = AssignorInput {
+        let input = TestGroup {
             subscriptions: &members,
             partition_counts: &partitions,
             previous_target: &previous,
         };
 
+        check(&input, &assign("range", &input));
         let target = assign("uniform", &input);
         check(&input, &target);
 
@@ -148,5 +186,6 @@ fn uniform_evens_out_among_readers_of_different_topics() {
                 assert!(assignment.len() <= least + 1, "{id} has too many");
             }
         }
+        previous = target;
     }
 }

@@ -22,6 +22,7 @@ use crate::groups::cx::GroupContext;
 use crate::groups::reconciled_group::{JoinKind, ReconciledGroup};
 use crate::groups::reconciliation::AssignmentSet;
 use crate::groups::records::{classic_group_tombstone, expect_encoded};
+use crate::groups::topic_sets::TopicSet;
 use crate::groups::{
     GroupReply, JoinGroupParams, JoinGroupResult, MemberIdentity, MemberToRemove, SyncGroupResult,
 };
@@ -35,15 +36,15 @@ fn resolve_topic_ids<'a>(
     named: impl Iterator<Item = ConsumerProtocolPartitions<'a>>,
     topics: &dyn TopicCatalog,
 ) -> Assignment {
-    let mut assignment = Assignment::default();
+    let mut partitions = Vec::new();
     for topic in named {
         if let Some((id, _)) = topics.by_name(topic.topic) {
             for partition in topic.partitions.iter() {
-                assignment.insert(id, partition);
+                partitions.push((id, partition));
             }
         }
     }
-    assignment
+    partitions.into()
 }
 
 /// Encodes an assignment for a classic member, in the protocol version of its `subscription`.
@@ -61,7 +62,7 @@ fn encode_classic_assignment(
     let named = assignment.topics().filter_map(|(id, partitions)| {
         Some(ConsumerProtocolPartitions {
             topic: topics.by_id(id)?.0,
-            partitions: partitions.iter().copied().collect(),
+            partitions: partitions.collect(),
         })
     });
     let value = ConsumerProtocolAssignment {
@@ -82,7 +83,7 @@ impl ConsumerMemberMetadata {
             instance: classic_member.instance_id.clone(),
             rack: subscription.rack_id.map(str::to_owned),
             client: classic_member.client.clone(),
-            topics: subscription.topics.iter().map(str::to_owned).collect_tree(),
+            topics: TopicSet::new(subscription.topics.iter().map(str::to_owned).collect_tree()),
             pattern: None,
             rebalance_timeout_ms: classic_member.rebalance_timeout_ms,
             assignor: None,

@@ -3,18 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{Monotonic, TopicId};
+use corelog_base::{CollectTree, Monotonic, TopicId};
 
 use super::holds::HeldHeartbeats;
 use super::member::ConsumerMember;
+use super::pattern::PendingPatterns;
 use super::{Assignment, records};
 use crate::groups::cx::GroupContext;
 use crate::groups::reconciled_group::{CommonGroupState, ReconciledGroup};
+use crate::groups::topic_sets::{Subscription, TopicSets, distinct_subscriptions};
 use crate::groups::{
     ConsumerGroupDescription, ConsumerMemberDescription, MemberIdentity, OffsetCommitParams,
     TopicViewer,
 };
-use crate::{Error, Result, TopicCatalog};
+use crate::{CoordinatorEnv, Error, Result};
 
 /// A consumer group (KIP-848), whose partitions the coordinator assigns.
 #[derive(Default)]
@@ -25,6 +27,8 @@ pub(in super::super) struct ConsumerGroup {
     pub(super) topics_hash: i64,
     /// The topics that each subscribed pattern matched when it was last resolved.
     pub(super) resolved_patterns: BTreeMap<String, BTreeSet<String>>,
+    pub(super) pending_patterns: PendingPatterns,
+    pub(super) topic_sets: TopicSets,
     /// The id of the member that owns each partition, including partitions that it still has to
     /// revoke.
     pub(super) owners: BTreeMap<(TopicId, i32), String>,
@@ -74,10 +78,11 @@ impl ConsumerGroup {
 
     /// Returns whether any member subscribes to a topic, by name or by pattern.
     pub(in super::super) fn subscribes(&self, topic: &str) -> bool {
-        self.common
-            .members
-            .keys()
-            .any(|id| self.subscribed_topics(id).any(|name| name == topic))
+        self.common.members.values().any(|member| {
+            let metadata = &member.metadata;
+            let matched = self.matched_topics(metadata.pattern.as_deref());
+            metadata.topics.contains(topic) || matched.is_some_and(|names| names.contains(topic))
+        })
     }
 
     /// Returns the topic of each partition that a member owns, with repeats.
@@ -85,13 +90,35 @@ impl ConsumerGroup {
         self.owners.keys().map(|(topic, _)| *topic)
     }
 
-    /// Returns the names of the topics to which a member subscribes, by name or by pattern.
-    pub(super) fn subscribed_topics(&self, id: &str) -> impl Iterator<Item = &String> {
-        let metadata = self.common.members.get(id).map(|member| &member.metadata);
-        let named = metadata.into_iter().flat_map(|metadata| &metadata.topics);
-        let pattern = metadata.and_then(|metadata| metadata.pattern.as_ref());
-        let matched = pattern.and_then(|pattern| self.resolved_patterns.get(pattern));
-        named.chain(matched.into_iter().flatten())
+    /// Returns the distinct subscriptions of the members.
+    pub(super) fn subscriptions(&self) -> Vec<Subscription<'_>> {
+        let metadata = self.common.members.values().map(|member| &member.metadata);
+        distinct_subscriptions(metadata.map(|m| (&m.topics, m.pattern.as_deref())))
+    }
+
+    /// Returns the topics that a subscription names, and then those that its pattern matches.
+    pub(super) fn topics_of<'a>(
+        &'a self,
+        subscription: &Subscription<'a>,
+    ) -> impl Iterator<Item = &'a String> + use<'a> {
+        let matched = self.matched_topics(subscription.pattern);
+        subscription
+            .topics
+            .iter()
+            .chain(matched.into_iter().flatten())
+    }
+
+    /// Returns the topics to which any member subscribes, by name or by pattern.
+    pub(in super::super) fn subscribed_topics(&self) -> BTreeSet<&String> {
+        let subscriptions = self.subscriptions();
+        subscriptions
+            .iter()
+            .flat_map(|each| self.topics_of(each))
+            .collect_tree()
+    }
+
+    fn matched_topics(&self, pattern: Option<&str>) -> Option<&BTreeSet<String>> {
+        self.resolved_patterns.get(pattern?)
     }
 
     /// Checks that an offset commit or fetch comes from a member in its current epoch.
@@ -153,7 +180,8 @@ impl ConsumerGroup {
     }
 
     /// Describes the group and its members for ConsumerGroupDescribe.
-    pub(in super::super) fn describe(&self, topics: &dyn TopicCatalog) -> ConsumerGroupDescription {
+    pub(in super::super) fn describe(&self, env: &CoordinatorEnv<'_>) -> ConsumerGroupDescription {
+        let topics = env.topics;
         let empty = Assignment::default();
         let members = self.common.members.iter().map(|(id, member)| {
             let metadata = &member.metadata;
@@ -180,7 +208,7 @@ impl ConsumerGroup {
             state: self.state(),
             epoch: self.common.epoch,
             assignment_epoch: self.common.target_epoch,
-            assignor: self.assignor(),
+            assignor: self.assignor(&env.settings.groups),
             members: members.collect(),
         }
     }

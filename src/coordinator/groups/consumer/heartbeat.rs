@@ -2,24 +2,26 @@
 
 use corelog_base::CollectTree;
 
+use super::Assignment;
 use super::group::ConsumerGroup;
 use super::member::ConsumerMemberMetadata;
-use super::{Assignment, assignor};
 use crate::groups::cx::GroupContext;
 use crate::groups::reconciled_group::{JoinKind, ReconciledGroup};
 use crate::groups::reconciliation::{HeartbeatSender, STATIC_LEAVE_EPOCH};
+use crate::groups::topic_sets::TopicSet;
 use crate::groups::{ConsumerHeartbeat, GroupReply, MemberHeartbeatResult};
-use crate::pattern::compile_anchored;
-use crate::{CoordinatorToken, Error, Result};
+use crate::pattern::{Alphabet, NameMatcher};
+use crate::{CoordinatorToken, Error, GroupSettings, Result};
 
 impl ConsumerHeartbeat {
     /// Checks the rules of KIP-848 that do not depend on the group's state.
     ///
     /// # Errors
-    /// `UnsupportedAssignor` for an unknown assignor, and `InvalidRequest` for any other violation.
-    pub(in super::super) fn validate(&self) -> Result<()> {
+    /// `UnsupportedAssignor` for an assignor that is not enabled, and `InvalidRequest` for any
+    /// other violation.
+    pub(in super::super) fn validate(&self, settings: &GroupSettings) -> Result<()> {
         let assignor = self.assignor.as_deref();
-        if assignor.is_some_and(|name| !assignor::ASSIGNOR_NAMES.contains(&name)) {
+        if assignor.is_some_and(|name| !settings.consumer_assignors.contains(&name)) {
             return Err(Error::UnsupportedAssignor);
         }
         if self.validation_error().is_some() {
@@ -127,11 +129,13 @@ impl ConsumerGroup {
             .validate_sender(&request.sender(), cx, || request.owned_partitions())?;
 
         // A member may repeat its pattern in each heartbeat, and compiling is slow.
+        let member = self.common.members.get(&request.member);
         if let Some(pattern) = &request.pattern
+            && member.is_none_or(|member| member.metadata.pattern != request.pattern)
             && !pattern.is_empty()
             && !self.resolved_patterns.contains_key(pattern)
         {
-            compile_anchored(pattern)?;
+            NameMatcher::new(pattern, Alphabet::Ascii)?;
         }
 
         Ok(())
@@ -201,7 +205,7 @@ impl ConsumerGroup {
             rack: request.rack.clone().or(previous.rack),
             client: request.client.clone(),
             topics: match &request.topics {
-                Some(topics) => topics.iter().cloned().collect_tree(),
+                Some(topics) => TopicSet::new(topics.iter().cloned().collect_tree()),
                 None => previous.topics,
             },
             pattern: match &request.pattern {

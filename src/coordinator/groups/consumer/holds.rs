@@ -21,6 +21,11 @@ use crate::groups::reconciled_group::ReconciledGroup;
 use crate::groups::{GroupReply, MemberHeartbeatResult};
 use crate::{CoordinatorToken, Error};
 
+/// The most held heartbeats that one step ends with a new assignment or epoch.
+const PUSHES_PER_STEP_MAX: usize = 100;
+/// The time after which a group continues work that a step has left.
+const CONTINUATION_DELAY: Duration = Duration::from_micros(100);
+
 /// The heartbeats of a group whose replies are held, at most one per member.
 #[derive(Default)]
 pub(super) struct HeldHeartbeats {
@@ -28,7 +33,8 @@ pub(super) struct HeldHeartbeats {
     by_member: BTreeMap<String, (CoordinatorToken, Monotonic)>,
     /// The ids of the waiting members, ordered by deadline.
     by_deadline: BTreeSet<(Monotonic, String)>,
-    /// Whether the current step has changed the target or has released a partition.
+    /// Whether the target has changed or a partition was released, since all waiting members were
+    /// last reconciled.
     needs_reconcile: bool,
 }
 
@@ -95,10 +101,7 @@ impl ConsumerGroup {
         }
 
         if std::mem::take(&mut self.held_heartbeats.needs_reconcile) {
-            let waiting: Vec<String> = self.held_heartbeats.by_member.keys().cloned().collect();
-            for id in waiting {
-                self.push_assignment(&id, cx);
-            }
+            self.push_assignments(cx);
         }
 
         // Up to this point, only the deadlines of members have set the timer.
@@ -109,6 +112,21 @@ impl ConsumerGroup {
 
         if let Some((hold_deadline, _)) = self.held_heartbeats.by_deadline.first() {
             cx.wake_at(*hold_deadline);
+        }
+        if self.held_heartbeats.needs_reconcile || !self.pending_patterns.is_empty() {
+            cx.wake_in(CONTINUATION_DELAY);
+        }
+    }
+
+    /// Reconciles the waiting members. After [`PUSHES_PER_STEP_MAX`] replies, leaves the others to
+    /// the next step.
+    fn push_assignments(&mut self, cx: &mut GroupContext<'_>) {
+        let waiting: Vec<String> = self.held_heartbeats.by_member.keys().cloned().collect();
+        for id in &waiting {
+            if waiting.len() - self.held_heartbeats.by_member.len() == PUSHES_PER_STEP_MAX {
+                return self.held_heartbeats.request_reconcile();
+            }
+            self.push_assignment(id, cx);
         }
     }
 

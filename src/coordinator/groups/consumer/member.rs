@@ -1,6 +1,5 @@
 //! A member of a consumer group (KIP-848).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use super::Assignment;
 use crate::groups::MemberClient;
 pub(super) use crate::groups::reconciliation::ReconciliationPhase;
 use crate::groups::reconciliation::{self, ReconciledMember, STATIC_LEAVE_EPOCH};
+use crate::groups::topic_sets::TopicSet;
 
 impl ReconciliationPhase {
     /// Returns the number under which a consumer group's records store this state.
@@ -39,7 +39,7 @@ pub(in super::super) struct ConsumerMemberMetadata {
     pub(super) rack: Option<String>,
     pub(super) client: MemberClient,
     /// The topics that are subscribed by name.
-    pub(super) topics: BTreeSet<String>,
+    pub(super) topics: TopicSet,
     /// The regular expression of the subscribed topics.
     pub(super) pattern: Option<String>,
     pub(super) rebalance_timeout_ms: i32,

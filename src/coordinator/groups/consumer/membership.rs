@@ -51,7 +51,8 @@ impl ConsumerGroup {
 
     /// Sets a member's metadata and registers its instance id, without storing a record. Creates
     /// the member if needed.
-    pub(super) fn set_metadata(&mut self, id: &str, metadata: ConsumerMemberMetadata) {
+    pub(super) fn set_metadata(&mut self, id: &str, mut metadata: ConsumerMemberMetadata) {
+        metadata.topics = self.topic_sets.share(metadata.topics);
         self.unregister_instance(id);
         if let Some(instance) = &metadata.instance {
             self.common
@@ -84,11 +85,15 @@ impl ConsumerGroup {
         self.common.members.remove(id).is_some()
     }
 
-    /// Removes expired members, and ends the held heartbeats that are due.
+    /// Removes expired members, continues to match patterns, and ends the held heartbeats that are
+    /// due.
     pub(in super::super) fn tick(&mut self, cx: &mut GroupContext<'_>) {
         if self.earliest_expiry.is_some_and(|due| due <= cx.now()) {
             self.earliest_expiry = None;
             self.expire_members(cx);
+        }
+        if !self.pending_patterns.is_empty() && self.refresh_topics(cx) {
+            self.bump_epoch(cx);
         }
 
         self.end_due_holds(cx);
@@ -223,14 +228,22 @@ impl ReconciledGroup for ConsumerGroup {
 
     /// Sets a member's assignment and the owners of its partitions, without storing a record.
     fn set_assignment(&mut self, id: &str, next: CurrentPartitions) {
-        self.release_partitions(id);
         let Some(member) = self.common.members.get_mut(id) else {
             return;
         };
 
+        for partition in member
+            .owned_partitions()
+            .filter(|partition| !next.owns(*partition))
+        {
+            if self.owners.get(&partition).is_some_and(|owner| owner == id) {
+                self.owners.remove(&partition);
+            }
+        }
+
         member.current = next;
         for partition in member.owned_partitions() {
-            self.owners.insert(partition, id.to_owned());
+            id.clone_into(self.owners.entry(partition).or_default());
         }
     }
 

@@ -27,7 +27,7 @@ fn encode_partitions(assignment: &Assignment) -> Array<'static, MemberTopicParti
         .topics()
         .map(|(topic_id, partitions)| MemberTopicPartitions {
             topic_id,
-            partitions: partitions.iter().copied().collect(),
+            partitions: partitions.collect(),
         })
         .collect()
 }
@@ -41,13 +41,13 @@ fn encode_partitions_with_epochs(
     assignment
         .topics()
         .map(|(topic_id, partitions)| {
-            let epochs = partitions.iter().map(|&partition| {
+            let epochs = partitions.clone().map(|partition| {
                 let since = current.assignment_epochs.get(&(topic_id, partition));
                 since.copied().unwrap_or(0)
             });
             HeldTopicPartitions {
                 topic_id,
-                partitions: partitions.iter().copied().collect(),
+                partitions: partitions.collect(),
                 assignment_epochs: Some(epochs.collect()),
             }
         })

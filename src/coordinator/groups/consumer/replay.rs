@@ -20,6 +20,7 @@ use super::member::{
 use crate::ReplayedRecord;
 use crate::groups::MemberClient;
 use crate::groups::reconciled_group::ReconciledGroup;
+use crate::groups::topic_sets::TopicSet;
 
 /// Returns the group id in a key, if the key is that of a consumer group's record.
 pub(in super::super) fn consumer_group_id<'k>(key: &OffsetsKey<'k>) -> Option<&'k str> {
@@ -41,7 +42,7 @@ fn decode_partitions_with_epochs(
     epoch: i32,
     since: &mut BTreeMap<(TopicId, i32), i32>,
 ) -> Assignment {
-    let mut assignment = Assignment::default();
+    let mut assigned = Vec::new();
     for topic in topics.iter() {
         let mut epochs = topic
             .assignment_epochs
@@ -50,22 +51,22 @@ fn decode_partitions_with_epochs(
         for partition in topic.partitions.iter() {
             let assigned_in = epochs.next().unwrap_or(epoch.max(0));
             since.insert((topic.topic_id, partition), assigned_in);
-            assignment.insert(topic.topic_id, partition);
+            assigned.push((topic.topic_id, partition));
         }
     }
 
-    assignment
+    assigned.into()
 }
 
 /// Decodes the partitions of a target assignment.
 fn decode_partitions(topics: &Array<'_, MemberTopicPartitions<'_>>) -> Assignment {
-    let mut decoded = Assignment::default();
+    let mut decoded = Vec::new();
     for topic in topics.iter() {
         for partition in topic.partitions.iter() {
-            decoded.insert(topic.topic_id, partition);
+            decoded.push((topic.topic_id, partition));
         }
     }
-    decoded
+    decoded.into()
 }
 
 /// Decodes a member's current assignment.
@@ -164,11 +165,13 @@ impl ConsumerGroup {
                 id: value.client_id.to_owned(),
                 host: value.client_host.to_owned(),
             },
-            topics: value
-                .subscribed_topic_names
-                .iter()
-                .map(str::to_owned)
-                .collect_tree(),
+            topics: TopicSet::new(
+                value
+                    .subscribed_topic_names
+                    .iter()
+                    .map(str::to_owned)
+                    .collect_tree(),
+            ),
             pattern: value.subscribed_topic_regex.map(str::to_owned),
             rebalance_timeout_ms: value.rebalance_timeout_ms,
             assignor: value.server_assignor.map(str::to_owned),

@@ -1,20 +1,20 @@
 //! Resolves a consumer group's subscriptions, and computes its target assignment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use corelog_base::CollectTree;
-
-use super::assignor::{self, AssignorInput};
+use super::assignor::{self, AssignorInput, AssignorMember, ResolvedSubscription};
 use super::group::ConsumerGroup;
-use super::{pattern, records};
-use crate::TopicCatalog;
+use super::{Assignment, records};
 use crate::groups::cx::GroupContext;
 use crate::groups::reconciled_group::ReconciledGroup;
+use crate::{GroupSettings, TopicCatalog};
 
 /// The initial value of a 64-bit FNV-1a hash.
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 /// The multiplier of a 64-bit FNV-1a hash.
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
+/// The work of looking up a subscribed topic, and of hashing it.
+const TOPIC_HASH_WORK: usize = 4;
 
 impl ConsumerGroup {
     /// Increments and stores the group epoch. The next heartbeat computes a new target, or this
@@ -31,55 +31,25 @@ impl ConsumerGroup {
 
     /// Resolves the subscriptions again if they or the topics may have changed. Returns whether the
     /// subscribed topics or their sizes differ.
+    ///
+    /// Matching patterns may take several steps. Until then, a pattern keeps its previous topics.
     pub(super) fn refresh_topics(&mut self, cx: &mut GroupContext<'_>) -> bool {
-        if !std::mem::take(&mut self.topics_changed) {
+        let may_have_changed = std::mem::take(&mut self.topics_changed);
+        if may_have_changed {
+            self.topic_sets.drop_unused();
+            self.queue_patterns(cx);
+        }
+        let have_patterns_changed = self.match_pending_patterns(cx);
+        if !may_have_changed && !have_patterns_changed {
             return false;
         }
 
-        let used: BTreeSet<String> = self
-            .common
-            .members
-            .values()
-            .filter_map(|member| member.metadata.pattern.clone())
-            .collect_tree();
-        let unused = self
-            .resolved_patterns
-            .keys()
-            .filter(|pattern| !used.contains(*pattern));
-        for pattern in unused.cloned().collect::<Vec<_>>() {
-            self.resolved_patterns.remove(&pattern);
-            cx.store(records::resolved_pattern_tombstone(&self.id, &pattern));
-        }
-
-        for pattern in used {
-            // The pattern was validated when the member sent it.
-            let matched = pattern::matching_topics(&pattern, self.viewer.as_ref(), cx.env.topics)
-                .unwrap_or_default();
-            if self.resolved_patterns.get(&pattern) != Some(&matched) {
-                let wall = cx.wall().0;
-                cx.store(records::resolved_pattern(
-                    &self.id,
-                    &pattern,
-                    matched.iter(),
-                    wall,
-                ));
-                self.resolved_patterns.insert(pattern, matched);
-            }
-        }
-
-        let hash = self.compute_topics_hash(cx.env.topics);
+        let names = self.subscribed_topics();
+        cx.work += names.len() * TOPIC_HASH_WORK;
+        let hash = hash_of_topics(&names, cx.env.topics);
         let changed = hash != self.topics_hash;
         self.topics_hash = hash;
         changed
-    }
-
-    /// Hashes all topics to which any member subscribes.
-    fn compute_topics_hash(&self, topics: &dyn TopicCatalog) -> i64 {
-        let mut names: BTreeSet<&String> = BTreeSet::new();
-        for id in self.common.members.keys() {
-            names.extend(self.subscribed_topics(id));
-        }
-        hash_of_topics(&names, topics)
     }
 
     /// Computes and stores the target assignment for the current epoch, unless that is done
@@ -88,40 +58,52 @@ impl ConsumerGroup {
         if self.common.target_epoch >= self.common.epoch {
             return;
         }
-
-        let mut partition_counts = BTreeMap::new();
-        let mut subscriptions = BTreeMap::new();
-        for id in self.common.members.keys() {
-            let mut subscribed = BTreeSet::new();
-            for name in self.subscribed_topics(id) {
-                if let Some((topic, count)) = cx.env.topics.by_name(name) {
-                    subscribed.insert(topic);
-                    partition_counts.insert(topic, count);
-                }
-            }
-            subscriptions.insert(id.clone(), subscribed);
+        // A member that has changed its pattern would lose its partitions until the new one is
+        // resolved. A new group can't wait, because a member's epoch must be above 0.
+        if self.common.target_epoch > 0 && self.has_unresolved_pattern() {
+            return;
         }
 
-        let input = AssignorInput {
-            subscriptions: &subscriptions,
-            partition_counts: &partition_counts,
-            previous_target: &self.common.target,
-        };
-        let target = assignor::assign(self.assignor(), &input);
+        let input = self.assignor_input(cx.env.topics);
+        let target = assignor::assign(self.assignor(&cx.settings()), &input);
+        cx.work += target.values().map(Assignment::len).sum::<usize>();
 
-        self.replace_target(target, cx);
+        self.apply_target(target, cx);
         self.held_heartbeats.request_reconcile();
         cx.store(records::target_epoch(&self.id, self.common.target_epoch));
     }
 
-    /// Returns the assignor that most members prefer, or the default on a tie.
-    pub(super) fn assignor(&self) -> &'static str {
-        let [default, other] = assignor::ASSIGNOR_NAMES;
-        if self.votes_for(other) > self.votes_for(default) {
-            other
-        } else {
-            default
+    /// Lists the members, and looks up the topics of each distinct subscription.
+    fn assignor_input(&self, topics: &dyn TopicCatalog) -> AssignorInput<'_> {
+        let members = self
+            .common
+            .members
+            .iter()
+            .map(|(id, member)| AssignorMember {
+                id,
+                instance: member.metadata.instance.as_deref(),
+                previous_target: self.common.target.get(id),
+            });
+        let subscriptions = self.subscriptions().into_iter().map(|subscription| {
+            let names = self.topics_of(&subscription);
+            ResolvedSubscription {
+                topics: names.filter_map(|name| topics.by_name(name)).collect(),
+                members: subscription.members,
+            }
+        });
+
+        AssignorInput {
+            members: members.collect(),
+            subscriptions: subscriptions.collect(),
         }
+    }
+
+    /// Returns the enabled assignor that most members prefer. On a tie, the earlier one in
+    /// `group.consumer.assignors` wins.
+    pub(super) fn assignor(&self, settings: &GroupSettings) -> &'static str {
+        let enabled = settings.consumer_assignors.iter().rev();
+        let preferred = enabled.max_by_key(|name| self.votes_for(name));
+        preferred.expect("an assignor is enabled")
     }
 
     /// Returns the number of members that prefer an assignor.

@@ -29,7 +29,9 @@ type Target = BTreeMap<String, TaskAssignment>;
 
 fn assign_and_check(members: &[(String, String)], before: &Target, standbys: u32) -> Target {
     let parts = subtopologies(&[("0", 7, false), ("1", 10, true)]);
-    let target = assign(&TaskAssignorInput {
+    let mut target = before.clone();
+    target.retain(|id, _| members.iter().any(|(member, _)| member == id));
+    target.extend(assign(&TaskAssignorInput {
         members: members
             .iter()
             .map(|(id, process)| (id.as_str(), process.as_str()))
@@ -37,7 +39,7 @@ fn assign_and_check(members: &[(String, String)], before: &Target, standbys: u32
         subtopologies: &parts,
         previous_target: before,
         standby_replicas: standbys,
-    });
+    }));
 
     check(&target, &parts);
     target

@@ -47,16 +47,6 @@ impl StreamsMember {
     pub(super) fn rebalance_timeout(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.metadata.rebalance_timeout_ms).unwrap_or(0))
     }
-
-    /// Returns whether the member has a task in any role, or has not yet revoked it.
-    pub(super) fn owns(&self, task: &StreamsTask) -> bool {
-        self.current.assigned.contains(task) || self.current.revoking.contains(task)
-    }
-
-    /// Returns whether the member has a task as active, or has not yet revoked that role.
-    pub(super) fn owns_active(&self, task: &StreamsTask) -> bool {
-        self.current.assigned.active.contains(task) || self.current.revoking.active.contains(task)
-    }
 }
 
 impl ReconciledMember for StreamsMember {

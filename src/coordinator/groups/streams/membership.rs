@@ -1,16 +1,20 @@
 //! The parts of a member's life cycle that are specific to Kafka Streams groups.
 
+use std::collections::BTreeSet;
+
 use corelog_base::{CollectTree, Monotonic};
 
 use super::assignor::{self, TaskAssignorInput};
 use super::group::StreamsGroup;
 use super::member::{CurrentTasks, StreamsMember, StreamsMemberMetadata};
 use super::plan::TopologyPlan;
-use super::{TaskAssignment, records};
+use super::{StreamsTask, TaskAssignment, records};
 use crate::groups::consumer::hash_of_topics;
 use crate::groups::cx::GroupContext;
 use crate::groups::reconciled_group::{CommonGroupState, JoinKind, ReconciledGroup};
-use crate::groups::reconciliation::{ReconciledMember, ReconciliationPhase, STATIC_LEAVE_EPOCH};
+use crate::groups::reconciliation::{
+    AssignmentSet, ReconciledMember, ReconciliationPhase, STATIC_LEAVE_EPOCH,
+};
 
 /// The exclusive bound of the random epoch with which a loaded group's endpoint information starts.
 const INITIAL_ENDPOINTS_EPOCH_END: u64 = 1 << 30;
@@ -75,7 +79,7 @@ impl StreamsGroup {
             standby_replicas: self.standby_replicas,
         });
 
-        self.replace_target(target, cx);
+        self.apply_target(target, cx);
         cx.store(records::target_epoch(&self.id, self.common.target_epoch));
     }
 
@@ -116,9 +120,14 @@ impl StreamsGroup {
         member.metadata = metadata;
     }
 
-    /// Frees the instance id of the member `id`, if it has one.
+    /// Frees a member's instance id, unless another member has taken it over.
     fn unregister_instance(&mut self, id: &str) {
-        self.common.static_members.retain(|_, holder| holder != id);
+        if let Some(member) = self.common.members.get(id)
+            && let Some(instance) = &member.metadata.instance
+            && self.common.check_instance(instance, id).is_ok()
+        {
+            self.common.static_members.remove(instance);
+        }
     }
 
     /// Removes a member from memory, which releases its tasks, without storing a record.
@@ -219,20 +228,31 @@ impl ReconciledGroup for StreamsGroup {
         wanted: &TaskAssignment,
     ) -> TaskAssignment {
         let mut available = wanted.clone();
-        for (other_id, other) in &self.common.members {
-            if other_id == id {
-                continue;
-            }
+        if available.is_empty() {
+            return available;
+        }
 
+        // Most tasks of the others differ in their partition, which is faster to compare.
+        let partitions: BTreeSet<i32> = wanted.iter().map(|task| task.1).collect_tree();
+        let may_be_wanted = |task: &&StreamsTask| partitions.contains(&task.1);
+
+        let others = self.common.members.iter().filter(|(other, _)| *other != id);
+        for (_, other) in others {
+            let owned = [&other.current.assigned, &other.current.revoking];
             if other.metadata.process == member.metadata.process {
                 // The threads of a process share a state directory, so only one may have a task in
                 // any role.
-                available.active.retain(|task| !other.owns(task));
-                available.standby.retain(|task| !other.owns(task));
-                available.warmup.retain(|task| !other.owns(task));
+                for task in owned.into_iter().flat_map(TaskAssignment::iter) {
+                    available.active.remove(task);
+                    available.standby.remove(task);
+                    available.warmup.remove(task);
+                }
             } else {
                 // A task is active at one member at most.
-                available.active.retain(|task| !other.owns_active(task));
+                let active = owned.into_iter().flat_map(|tasks| &tasks.active);
+                for task in active.filter(may_be_wanted) {
+                    available.active.remove(task);
+                }
             }
         }
 

@@ -141,8 +141,6 @@ impl TopicCatalog for CountingTopics {
     fn by_id(&self, _: TopicId) -> Option<(&str, u32)> {
         None
     }
-
-    fn for_each_topic(&self, _: &mut dyn FnMut(&str, TopicId, u32)) {}
 }
 
 #[test]
