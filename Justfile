@@ -198,6 +198,11 @@ bench-mirror *ARGUMENTS: _release
 bench-floors *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run floors {{ARGUMENTS}}
 
+[doc("Measure for how long large requests hold a core")]
+[group("speed")]
+bench-steps *ARGUMENTS: _release
+    BINARY={{release}} bench/peers/run steps {{ARGUMENTS}}
+
 [doc("Measure tiered storage beside SeaweedFS alone")]
 [group("speed")]
 bench-tier *ARGUMENTS: _release

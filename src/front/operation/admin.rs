@@ -45,7 +45,7 @@ pub async fn change_metadata<T, R: TypedRequest<AdminRequest, Reply = Outcomes<T
             .collect(),
     };
 
-    change_log.log_outcomes(&outcomes);
+    change_log.log_outcomes_in_slices(&outcomes).await;
     outcomes
 }
 

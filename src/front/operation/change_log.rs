@@ -1,7 +1,7 @@
 //! Writes one line to the node's log and to the audit log for each metadata change that a client
 //! has requested.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
 use corelog_base::PairChange;
@@ -12,6 +12,7 @@ use corelog_cluster::{
     broker_definitions,
 };
 
+use super::TimeSlice;
 use super::authorizer::Authorizer;
 use crate::audit::{AuditEvent, AuditLine, AuditOutcome, audit_text, truncate_text};
 
@@ -32,8 +33,8 @@ const UNKNOWN_CONFIGS_MAX: usize = 8;
 pub struct PendingChangeLog<'a> {
     /// The source of the client's identity and of the audit log.
     authorizer: &'a Authorizer<'a>,
-    /// One description per part of the request.
-    descriptions: Vec<ChangeDescription>,
+    /// The changes that are not logged yet, each with its outcome as far as it is known.
+    changes: VecDeque<(ChangeDescription, AuditOutcome)>,
 }
 
 /// The log text for one metadata change. It takes one line per detail, or one line if it has no
@@ -57,22 +58,43 @@ impl<'a> PendingChangeLog<'a> {
         authorizer: &'a Authorizer<'a>,
         descriptions: Vec<impl Into<ChangeDescription>>,
     ) -> Self {
-        let descriptions = descriptions.into_iter().map(Into::into).collect();
+        let unconfirmed = descriptions
+            .into_iter()
+            .map(|each| (each.into(), AuditOutcome::Unknown));
         Self {
             authorizer,
-            descriptions,
+            changes: unconfirmed.collect(),
         }
     }
 
     /// Logs the changes that have succeeded or may still happen. A refused change gets no line. The
     /// outcomes must be in the order of the descriptions.
     pub fn log_outcomes<T>(mut self, outcomes: &Outcomes<T>) {
-        let descriptions = std::mem::take(&mut self.descriptions);
-        for (description, outcome) in descriptions.iter().zip(outcomes) {
+        self.set_outcomes(outcomes);
+        // Dropping writes the lines.
+    }
+
+    /// Logs as [`PendingChangeLog::log_outcomes`] does, and lets other tasks run in between. If it
+    /// is cancelled, the remaining changes are logged at once.
+    pub(super) async fn log_outcomes_in_slices<T>(mut self, outcomes: &Outcomes<T>) {
+        self.set_outcomes(outcomes);
+
+        let rt = self.authorizer.broker.runtime();
+        let mut time_slice = TimeSlice::begin(rt);
+        while let Some((description, outcome)) = self.changes.pop_front() {
+            self.log_change(&description, outcome);
+            time_slice.yield_if_expired(rt).await;
+        }
+    }
+
+    /// Records the outcome of each change, and drops those that were refused.
+    fn set_outcomes<T>(&mut self, outcomes: &Outcomes<T>) {
+        let changes = std::mem::take(&mut self.changes);
+        for ((description, _), outcome) in changes.into_iter().zip(outcomes) {
             match outcome {
-                Ok(_) => self.log_change(description, AuditOutcome::Done),
+                Ok(_) => self.changes.push_back((description, AuditOutcome::Done)),
                 Err(Error::TimedOut | Error::Stopping) => {
-                    self.log_change(description, AuditOutcome::Unknown)
+                    self.changes.push_back((description, AuditOutcome::Unknown))
                 }
                 Err(_) => {}
             }
@@ -116,8 +138,8 @@ impl<'a> PendingChangeLog<'a> {
 
 impl Drop for PendingChangeLog<'_> {
     fn drop(&mut self) {
-        for description in &self.descriptions {
-            self.log_change(description, AuditOutcome::Unknown);
+        for (description, outcome) in &self.changes {
+            self.log_change(description, *outcome);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Limits how long the validation of one request occupies the core.
+//! Limits how long one request occupies the core.
 
 use std::time::Duration;
 
@@ -18,11 +18,26 @@ impl TimeSlice {
     }
 
     /// Yields to other tasks if the time slice is used up, and then starts a new slice. Call it
-    /// between two batches.
+    /// between two items, such as batches or topics.
     pub async fn yield_if_expired(&mut self, rt: &Runtime) {
         if rt.now().since(self.0) >= TIME_SLICE {
             rt.yield_now().await;
             self.0 = rt.now();
         }
+    }
+
+    /// Converts each item, and yields whenever the time slice is used up.
+    pub async fn map<I, O>(
+        &mut self,
+        rt: &Runtime,
+        items: impl IntoIterator<Item = I>,
+        mut convert: impl FnMut(I) -> O,
+    ) -> Vec<O> {
+        let mut converted = Vec::new();
+        for item in items {
+            converted.push(convert(item));
+            self.yield_if_expired(rt).await;
+        }
+        converted
     }
 }

@@ -62,23 +62,24 @@ pub(in super::super) async fn describe(call: &KafkaCall) -> Result<Reply, Malfor
     let mut matching = filter.map_or(Vec::new(), |filter| acls.matching(&filter));
     matching.sort_unstable();
 
-    let resources = matching
-        .chunk_by(|a, b| resource_pattern(a) == resource_pattern(b))
-        .map(|resource_acls| {
-            let (resource_type, pattern_type, resource_name) = resource_pattern(resource_acls[0]);
-            DescribeAclsResource {
-                resource_type,
-                resource_name,
-                pattern_type,
-                acls: resource_acls
-                    .iter()
-                    .map(|acl| acl_description(acl))
-                    .collect(),
-            }
-        });
+    let rt = call.context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
+    let by_resource = matching.chunk_by(|a, b| resource_pattern(a) == resource_pattern(b));
+    let resources = time_slice.map(rt, by_resource, |resource_acls| {
+        let (resource_type, pattern_type, resource_name) = resource_pattern(resource_acls[0]);
+        DescribeAclsResource {
+            resource_type,
+            resource_name,
+            pattern_type,
+            acls: resource_acls
+                .iter()
+                .map(|acl| acl_description(acl))
+                .collect(),
+        }
+    });
 
     let response = DescribeAclsResponse {
-        resources: resources.collect(),
+        resources: resources.await.into(),
         ..Default::default()
     };
     Ok(call.reply(&response))
@@ -91,11 +92,10 @@ pub(in super::super) async fn create(call: &KafkaCall) -> Result<Reply, Malforme
     let count = request.creations.len();
     let outcomes = match stored_acls(call).and(check_part_count(count)) {
         Ok(()) => {
-            let parts = request
-                .creations
-                .iter()
-                .map(|creation| parse_acl(&creation))
-                .collect();
+            let rt = call.context.broker.runtime();
+            let parts = TimeSlice::begin(rt)
+                .map(rt, &request.creations, |creation| parse_acl(&creation))
+                .await;
             Ok(submit_policy_changes(call, parts, PolicyRequest::CreateAcls).await)
         }
         Err(error) => Err(error),
@@ -128,26 +128,35 @@ pub(in super::super) async fn delete(call: &KafkaCall) -> Result<Reply, Malforme
         };
 
     // Several filters may match one ACL. Delete it once, and report the outcome under each filter.
-    let to_delete: BTreeSet<&Acl> = (0..count).flat_map(matches_of).collect();
+    let rt = call.context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
+    let mut to_delete = BTreeSet::new();
+    for acl in (0..count).flat_map(matches_of) {
+        to_delete.insert(acl);
+        time_slice.yield_if_expired(rt).await;
+    }
     let to_delete = Vec::from_iter(to_delete);
-    let parts = to_delete.iter().map(|acl| Ok(Acl::clone(acl))).collect();
+    let parts = time_slice
+        .map(rt, &to_delete, |acl| Ok(Acl::clone(acl)))
+        .await;
     let outcomes = submit_policy_changes(call, parts, PolicyRequest::DeleteAcls).await;
 
-    let results = error_fields_per_part(&matched, count).enumerate();
-    let results = results.map(|(filter_index, (error_code, error_message))| {
-        let rows = matches_of(filter_index).iter().map(|acl| {
+    let mut results = Vec::new();
+    let errors = error_fields_per_part(&matched, count);
+    for (filter_index, (error_code, error_message)) in errors.enumerate() {
+        let rows = time_slice.map(rt, matches_of(filter_index), |acl| {
             let acl_index = to_delete.partition_point(|other| *other < acl);
             deletion_result(acl, &outcomes[acl_index])
         });
-        DeleteAclsFilterResult {
+        results.push(DeleteAclsFilterResult {
             error_code,
             error_message,
-            matching_acls: rows.collect(),
-        }
-    });
+            matching_acls: rows.await.into(),
+        });
+    }
 
     Ok(call.reply(&DeleteAclsResponse {
-        filter_results: results.collect(),
+        filter_results: results.into(),
         ..Default::default()
     }))
 }

@@ -6,7 +6,7 @@ use corelog_base::NodeId;
 use corelog_cluster::{ConfigType, DescribedConfig, MetadataImage};
 use corelog_front::Reply;
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
-use corelog_front::operation::{AuthorizationResult, config_source_id};
+use corelog_front::operation::{AuthorizationResult, TimeSlice, config_source_id};
 use corelog_wire::kafka::{
     Array, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym, ErrorCode,
@@ -54,7 +54,9 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         .await;
 
     let resources = request.resources.iter().zip(&first_mentions);
-    let described = resources.map(|(resource, is_first_mention)| {
+    let rt = call.context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
+    let described = time_slice.map(rt, resources, |(resource, is_first_mention)| {
         if !is_first_mention {
             let message = "the resource is named twice";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
@@ -64,36 +66,33 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         let broker = &call.context.broker;
         broker.image(|image| describe_resource(image, local_node, &resource))
     });
-    let described: Vec<Result<Vec<DescribedConfig>, ApiError>> = described.collect();
+    let described: Vec<Result<Vec<DescribedConfig>, ApiError>> = described.await;
 
-    let results = request
-        .resources
-        .iter()
-        .zip(&described)
-        .map(|(resource, outcome)| {
-            let result = DescribeConfigsResult {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name,
-                ..Default::default()
-            };
-            match outcome {
-                Ok(configs) => DescribeConfigsResult {
-                    configs: configs
-                        .iter()
-                        .map(|config| config_to_wire(config, included))
-                        .collect(),
-                    ..result
-                },
-                Err(error) => DescribeConfigsResult {
-                    error_code: error.code,
-                    error_message: error.message.as_deref(),
-                    ..result
-                },
-            }
-        });
+    let outcomes = request.resources.iter().zip(&described);
+    let results = time_slice.map(rt, outcomes, |(resource, outcome)| {
+        let result = DescribeConfigsResult {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            ..Default::default()
+        };
+        match outcome {
+            Ok(configs) => DescribeConfigsResult {
+                configs: configs
+                    .iter()
+                    .map(|config| config_to_wire(config, included))
+                    .collect(),
+                ..result
+            },
+            Err(error) => DescribeConfigsResult {
+                error_code: error.code,
+                error_message: error.message.as_deref(),
+                ..result
+            },
+        }
+    });
 
     let reply = call.reply(&DescribeConfigsResponse {
-        results: results.collect(),
+        results: results.await.into(),
         ..Default::default()
     });
     Ok(reply)

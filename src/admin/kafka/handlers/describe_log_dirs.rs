@@ -7,7 +7,7 @@ use corelog_base::TopicId;
 use corelog_broker::PartitionSize;
 use corelog_front::Reply;
 use corelog_front::kafka::{KafkaCall, MalformedRequest};
-use corelog_front::operation::broker_error_code;
+use corelog_front::operation::{TimeSlice, broker_error_code};
 use corelog_wire::kafka::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic, ErrorCode,
@@ -48,30 +48,8 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Err(error) => (Vec::new(), broker_error_code(&error)),
     };
 
-    let names = topic_names(call, &sizes);
-    let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for size in &sizes {
-        let Some(name) = names.get(&size.key.topic) else {
-            continue;
-        };
-        let index = size.key.partition.0;
-        if requested
-            .as_ref()
-            .is_some_and(|requested| !requested.contains(&(name.as_str(), index)))
-        {
-            continue;
-        }
-
-        topics
-            .entry(name)
-            .or_default()
-            .push(DescribeLogDirsPartition {
-                partition_index: index,
-                partition_size: saturating_i64(size.bytes),
-                offset_lag: 0,
-                is_future_key: false,
-            });
-    }
+    let names = topic_names(call, &sizes).await;
+    let topics = group_by_topic(call, &sizes, &names, requested.as_ref()).await;
 
     let topics = topics
         .into_iter()
@@ -96,6 +74,37 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     }))
 }
 
+/// Returns the entries of the `requested` partitions, by topic name. `None` requests all.
+async fn group_by_topic<'n>(
+    call: &KafkaCall,
+    sizes: &[PartitionSize],
+    names: &'n BTreeMap<TopicId, String>,
+    requested: Option<&BTreeSet<(&str, i32)>>,
+) -> BTreeMap<&'n str, Vec<DescribeLogDirsPartition>> {
+    let rt = call.context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
+
+    let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for size in sizes {
+        let index = size.key.partition.0;
+        if let Some(name) = names.get(&size.key.topic)
+            && requested.is_none_or(|requested| requested.contains(&(name.as_str(), index)))
+        {
+            topics
+                .entry(name)
+                .or_default()
+                .push(DescribeLogDirsPartition {
+                    partition_index: index,
+                    partition_size: saturating_i64(size.bytes),
+                    offset_lag: 0,
+                    is_future_key: false,
+                });
+        }
+        time_slice.yield_if_expired(rt).await;
+    }
+    topics
+}
+
 /// Returns this node's data directory, from its config `log.dirs` or else `log.dir`.
 pub(super) fn data_dir(call: &KafkaCall) -> String {
     let node = call.context.broker.node();
@@ -113,12 +122,18 @@ pub(super) fn data_dir(call: &KafkaCall) -> String {
 }
 
 /// Returns the names of the topics in `sizes`, except for deleted ones.
-fn topic_names(call: &KafkaCall, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
-    let ids: BTreeSet<TopicId> = sizes.iter().map(|size| size.key.topic).collect();
-    call.context.broker.image(|image| {
-        let with_name = |id: TopicId| Some((id, image.topic(id)?.name.clone()));
-        ids.into_iter().filter_map(with_name).collect()
-    })
+async fn topic_names(call: &KafkaCall, sizes: &[PartitionSize]) -> BTreeMap<TopicId, String> {
+    let broker = &call.context.broker;
+    let mut time_slice = TimeSlice::begin(broker.runtime());
+
+    let mut names = BTreeMap::new();
+    // The sizes are sorted by partition.
+    for of_topic in sizes.chunk_by(|left, right| left.key.topic == right.key.topic) {
+        let id = of_topic[0].key.topic;
+        names.extend(broker.image(|image| Some((id, image.topic(id)?.name.clone()))));
+        time_slice.yield_if_expired(broker.runtime()).await;
+    }
+    names
 }
 
 pub(super) fn saturating_i64(bytes: u64) -> i64 {

@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
-use corelog_broker::{LEADER_WAIT_MAX, PartitionKey, PartitionRoute};
-use corelog_cluster::{
-    MetadataImage, PartitionRegistration, ResourceType, check_topic_name, is_internal,
-};
+use corelog_broker::{Broker, LEADER_WAIT_MAX, PartitionKey, PartitionRoute};
+use corelog_cluster::{PartitionRegistration, ResourceType, check_topic_name, is_internal};
 use corelog_wire::kafka::{
     Array, ErrorCode, MetadataRequest, MetadataRequestTopic, MetadataResponse,
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -19,7 +17,7 @@ use super::super::context::{BrokerEndpoint, KafkaContext};
 use super::{authorized_operations, replicas};
 use crate::connection::Reply;
 use crate::operation;
-use crate::operation::await_leaders;
+use crate::operation::{TimeSlice, await_leaders};
 
 /// The first version in which topics can be requested by id.
 const TOPIC_IDS_VERSION_MIN: i16 = 12;
@@ -30,8 +28,8 @@ const LOST_BROKER_LISTED_FOR: Duration = LEADER_WAIT_MAX.saturating_mul(2);
 
 /// The result of looking up one topic of a Metadata request.
 enum TopicLookup<'a> {
-    /// The topic exists, and the client may see it.
-    Found(TopicId),
+    /// The topic with this id and name exists, and the client may see it.
+    Found(TopicId, String),
     /// The topic was requested by a name that is unknown, invalid or denied, or it could not be
     /// created.
     NameError(&'a str, ErrorCode),
@@ -45,7 +43,7 @@ impl<'a> TopicLookup<'a> {
         match self {
             TopicLookup::NameError(_, ErrorCode::TOPIC_AUTHORIZATION_FAILED) => None,
             TopicLookup::NameError(name, _) => Some(name),
-            TopicLookup::Found(_) | TopicLookup::IdError(..) => None,
+            TopicLookup::Found(..) | TopicLookup::IdError(..) => None,
         }
     }
 
@@ -134,11 +132,11 @@ fn requested_topics<'r, 'a>(
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = MetadataRequest::decode(call.version, call.body())?;
 
-    let mut lookups = look_up_topics(call, &request);
+    let mut lookups = look_up_topics(call, &request).await;
     if lookups.iter().any(TopicLookup::is_unknown) {
         // Another node may have acknowledged the topic's creation a moment ago.
         if call.context.broker.catch_up_metadata().await {
-            lookups = look_up_topics(call, &request);
+            lookups = look_up_topics(call, &request).await;
         }
     }
 
@@ -146,34 +144,48 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         create_missing_topics(call, &mut lookups).await;
     }
 
-    Ok(build_response(call, &request, &lookups))
+    Ok(build_response(call, &request, &lookups).await)
 }
 
 /// Looks up the topics that the request lists, or all topics that the client may see.
-fn look_up_topics<'a>(call: &KafkaCall, request: &MetadataRequest<'a>) -> Vec<TopicLookup<'a>> {
+async fn look_up_topics<'a>(
+    call: &KafkaCall,
+    request: &MetadataRequest<'a>,
+) -> Vec<TopicLookup<'a>> {
     let Some(topics) = requested_topics(request, call.version) else {
-        return all_visible_topics(call);
+        return all_visible_topics(call).await;
     };
 
     // List a repeated topic only once, so that the size of the metadata bounds the response.
     let mut seen = BTreeSet::new();
-    topics
+    let distinct = topics
         .iter()
-        .filter(|topic| seen.insert((topic.name, topic.topic_id)))
-        .map(|topic| look_up_topic(call, &topic))
-        .collect()
+        .filter(|topic| seen.insert((topic.name, topic.topic_id)));
+    let rt = call.context.broker.runtime();
+    TimeSlice::begin(rt)
+        .map(rt, distinct, |topic| look_up_topic(call, &topic))
+        .await
 }
 
 /// Returns all topics that the client may see.
-fn all_visible_topics<'a>(call: &KafkaCall) -> Vec<TopicLookup<'a>> {
+async fn all_visible_topics<'a>(call: &KafkaCall) -> Vec<TopicLookup<'a>> {
+    let broker = &call.context.broker;
     let authorizer = call.authorizer();
-    call.context.broker.image(|image| {
-        image
-            .topics()
-            .filter(|topic| authorizer.is_visible(image, ResourceType::Topic, &topic.name))
-            .map(|topic| TopicLookup::Found(topic.id))
-            .collect()
-    })
+    let ids: Vec<TopicId> = broker.image(|image| image.topics().map(|topic| topic.id).collect());
+
+    let mut time_slice = TimeSlice::begin(broker.runtime());
+    let mut lookups = Vec::new();
+    for id in ids {
+        broker.image(|image| {
+            if let Some(topic) = image.topic(id)
+                && authorizer.is_visible(image, ResourceType::Topic, &topic.name)
+            {
+                lookups.push(TopicLookup::Found(id, topic.name.clone()));
+            }
+        });
+        time_slice.yield_if_expired(broker.runtime()).await;
+    }
+    lookups
 }
 
 /// Looks up one requested topic by name or by id, and checks its ACLs.
@@ -188,7 +200,7 @@ fn look_up_topic<'a>(call: &KafkaCall, requested: &MetadataRequestTopic<'a>) -> 
             return TopicLookup::NameError(name, denied.code());
         }
         if let Some(id) = broker.image(|image| image.topic_named(name).map(|topic| topic.id)) {
-            return TopicLookup::Found(id);
+            return TopicLookup::Found(id, name.to_owned());
         }
 
         // An invalid name gets an error that clients don't retry, because no topic will ever have
@@ -203,12 +215,12 @@ fn look_up_topic<'a>(call: &KafkaCall, requested: &MetadataRequestTopic<'a>) -> 
     if call.version < TOPIC_IDS_VERSION_MIN || id == TopicId::ZERO {
         return TopicLookup::IdError(id, ErrorCode::INVALID_REQUEST);
     }
-    if broker.image(|image| image.topic(id).is_none()) {
+    let Some(name) = broker.image(|image| image.topic(id).map(|topic| topic.name.clone())) else {
         return TopicLookup::IdError(id, ErrorCode::UNKNOWN_TOPIC_ID);
-    }
+    };
 
     match call.authorizer().authorize_topic_id(id) {
-        Ok(()) => TopicLookup::Found(id),
+        Ok(()) => TopicLookup::Found(id, name),
         Err(denied) => TopicLookup::IdError(id, denied.code()),
     }
 }
@@ -225,7 +237,7 @@ async fn create_missing_topics(call: &KafkaCall, lookups: &mut [TopicLookup<'_>]
             let id = broker.image(|image| image.topic_named(name).map(|t| t.id));
             match (id, errors.get(name)) {
                 // The topic exists now, whether this or another connection has created it.
-                (Some(id), _) => *lookup = TopicLookup::Found(id),
+                (Some(id), _) => *lookup = TopicLookup::Found(id, name.to_owned()),
                 (None, Some(code)) => *lookup = TopicLookup::NameError(name, *code),
                 (None, None) => {}
             }
@@ -252,92 +264,79 @@ fn listed_brokers(context: &KafkaContext, request: &MetadataRequest<'_>) -> Vec<
     listed
 }
 
-/// Builds the Metadata response from the topic lookups.
-fn build_response(
+/// Builds the Metadata response from the topic lookups. Other tasks may run between two topics.
+async fn build_response(
     call: &KafkaCall,
     request: &MetadataRequest<'_>,
     lookups: &[TopicLookup<'_>],
 ) -> Reply {
     let context = &call.context;
-    let routes_by_topic: Vec<Vec<PartitionRoute>> = lookups
-        .iter()
-        .map(|lookup| match lookup {
-            TopicLookup::Found(id) => replicas::topic_routes(&context.broker, *id),
-            TopicLookup::NameError(..) | TopicLookup::IdError(..) => Vec::new(),
-        })
-        .collect();
+    let rt = context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
+    let topics = time_slice.map(rt, lookups, |lookup| {
+        let mut entry = build_topic(&context.broker, lookup);
+        if request.include_topic_authorized_operations {
+            entry.topic_authorized_operations = context
+                .broker
+                .image(|image| authorized_operations::for_topic(call, image, entry.name));
+        }
+        entry
+    });
+    let topics = topics.await;
 
     let cluster_operations =
         authorized_operations::for_cluster(call, request.include_cluster_authorized_operations);
-    let includes_topic_operations = request.include_topic_authorized_operations;
+    let cluster_id = context
+        .broker
+        .image(|image| image.cluster_id().map(|id| id.to_string()));
     let endpoints = listed_brokers(context, request);
-    let controller = context.broker.admin_node();
+    let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
+        node_id: endpoint.node.0,
+        host: &endpoint.host,
+        port: i32::from(endpoint.port),
+        rack: endpoint.rack.as_deref(),
+    });
 
-    context.broker.image(|image| {
-        let cluster_id = image.cluster_id().map(|id| id.to_string());
-        let topics = lookups
-            .iter()
-            .zip(&routes_by_topic)
-            .map(|(lookup, routes)| {
-                let mut entry = build_topic(image, lookup, routes);
-                if includes_topic_operations {
-                    entry.topic_authorized_operations =
-                        authorized_operations::for_topic(call, image, entry.name);
-                }
-                entry
-            });
-
-        let brokers = endpoints.iter().map(|endpoint| MetadataResponseBroker {
-            node_id: endpoint.node.0,
-            host: &endpoint.host,
-            port: i32::from(endpoint.port),
-            rack: endpoint.rack.as_deref(),
-        });
-
-        call.reply(&MetadataResponse {
-            brokers: brokers.collect(),
-            cluster_id: cluster_id.as_deref(),
-            controller_id: controller.0,
-            topics: topics.collect(),
-            cluster_authorized_operations: cluster_operations,
-            ..Default::default()
-        })
+    call.reply(&MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id: cluster_id.as_deref(),
+        controller_id: context.broker.admin_node().0,
+        topics: topics.into(),
+        cluster_authorized_operations: cluster_operations,
+        ..Default::default()
     })
 }
 
 /// Builds one topic of the Metadata response, with its partitions or its error.
-fn build_topic<'i>(
-    image: &'i MetadataImage,
-    lookup: &TopicLookup<'i>,
-    routes: &[PartitionRoute],
-) -> MetadataResponseTopic<'i> {
-    let failed = |name, topic_id, error_code| MetadataResponseTopic {
+fn build_topic<'a>(broker: &Broker, lookup: &'a TopicLookup<'_>) -> MetadataResponseTopic<'a> {
+    let entry = |name, topic_id, error_code| MetadataResponseTopic {
         error_code,
         name,
         topic_id,
         is_internal: name.is_some_and(is_internal),
         ..Default::default()
     };
+    let (id, name) = match lookup {
+        TopicLookup::NameError(name, code) => return entry(Some(*name), TopicId::ZERO, *code),
+        TopicLookup::IdError(id, code) => return entry(None, *id, *code),
+        TopicLookup::Found(id, name) => (*id, Some(name.as_str())),
+    };
 
-    match lookup {
-        TopicLookup::NameError(name, code) => failed(Some(*name), TopicId::ZERO, *code),
-        TopicLookup::IdError(id, code) => failed(None, *id, *code),
-        TopicLookup::Found(id) => match image.topic(*id) {
-            None => failed(None, *id, ErrorCode::UNKNOWN_TOPIC_ID),
-            Some(topic) => MetadataResponseTopic {
-                name: Some(&topic.name),
-                topic_id: topic.id,
-                is_internal: is_internal(&topic.name),
-                partitions: topic
-                    .partitions()
-                    .iter()
-                    .zip(routes)
-                    .map(|(partition, route)| build_partition(partition, route))
-                    .collect(),
-                ..Default::default()
-            },
-        },
-    }
+    let routes = replicas::topic_routes(broker, id);
+    broker.image(|image| {
+        // The topic may have been deleted since its lookup.
+        let Some(topic) = image.topic(id) else {
+            return entry(name, id, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        };
+
+        let partitions = topic.partitions().iter().zip(&routes);
+        MetadataResponseTopic {
+            partitions: partitions
+                .map(|(partition, route)| build_partition(partition, route))
+                .collect(),
+            ..entry(name, id, ErrorCode::NONE)
+        }
+    })
 }
 
 /// Builds one partition of the Metadata response.

@@ -39,6 +39,7 @@ use super::shares::{
     share_settings, update_session,
 };
 use crate::connection::{ClientSession, Reply};
+use crate::operation::TimeSlice;
 
 /// The upper limit for a request's `max_bytes`.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
@@ -353,7 +354,10 @@ async fn acquire_or_wait(
             Some(&*fetcher)
         };
 
+        // A coordinator on this core replies at once, so waiting for it doesn't yield.
+        let mut time_slice = TimeSlice::begin(rt);
         for partition in partitions {
+            time_slice.yield_if_expired(rt).await;
             if budget.is_exhausted() {
                 break;
             }

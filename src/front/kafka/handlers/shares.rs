@@ -19,6 +19,7 @@ use super::super::error::{broker_error_code, coordinator_error_code};
 use super::super::share_sessions::{
     INITIAL_EPOCH, ShareMemberKey, ShareSessionUpdate, TopicIdPartition,
 };
+use crate::operation::TimeSlice;
 
 /// How long a request waits for a coordinator's reply. It is longer than any commit takes on a
 /// working disk.
@@ -246,8 +247,12 @@ pub(super) async fn close_session(call: &KafkaCall, member: &ShareMemberKey) {
     let partitions = context
         .share_sessions
         .with(|shares| shares.close(member, call.peer));
+
+    let rt = context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
     for partition in partitions {
         release_records(context, member, partition, None).await;
+        time_slice.yield_if_expired(rt).await;
     }
 }
 
@@ -261,8 +266,11 @@ pub(in super::super) async fn on_connection_closed(context: &KafkaContext, peer:
         return;
     };
 
+    let rt = context.broker.runtime();
+    let mut time_slice = TimeSlice::begin(rt);
     for (member, partition) in to_release {
         release_records(context, &member, partition, Some(connection)).await;
+        time_slice.yield_if_expired(rt).await;
     }
 }
 
