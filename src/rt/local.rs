@@ -426,6 +426,15 @@ impl Credits {
         })
     }
 
+    /// Returns an empty credit, even if other tasks are waiting.
+    pub fn take_nothing(&self) -> Credit {
+        Credit {
+            budget: self.clone(),
+            amount: 0,
+            linked: None,
+        }
+    }
+
     /// Subtracts `amount` from this budget and its parent, if both have it free and no waiter comes
     /// first.
     fn try_reserve(&self, amount: u64) -> bool {

@@ -17,6 +17,10 @@ use super::options::ListenerOptions;
 use super::slots::ConnectionSlots;
 use super::transfer_pool::TransferPool;
 
+/// The most work memory that counts as a connection's own. So a heartbeat or a commit never waits
+/// behind a large description.
+const PRIVATE_WORK_BYTES_MAX: u64 = 16 << 10;
+
 /// The memory, connection slots and request metrics that all listeners of one core share. Clones
 /// share the same state.
 #[derive(Clone)]
@@ -143,6 +147,9 @@ impl MemoryPools {
     /// Reserves memory for decoding and for building a response, and waits until it is free. `bytes` is capped
     /// at the pool's size. The caller must not hold work memory already.
     pub async fn take_work(&self, bytes: u64) -> Credit {
+        if bytes <= PRIVATE_WORK_BYTES_MAX {
+            return self.work.take_nothing();
+        }
         self.work.take(bytes.min(self.work.total())).await
     }
 
@@ -152,5 +159,22 @@ impl MemoryPools {
             Direction::Receive => &self.frames,
             Direction::Send => &self.responses,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+
+    #[test]
+    fn a_small_request_passes_those_that_wait_for_work_memory() {
+        let pools = ListenerBudget::new(&ListenerOptions::default()).pools;
+        let _all = block_on(pools.take_work(u64::MAX));
+
+        let mut large = Box::pin(pools.take_work(PRIVATE_WORK_BYTES_MAX + 1));
+        assert!(block_on(poll_once(&mut large)).is_none());
+        assert!(block_on(poll_once(pools.take_work(PRIVATE_WORK_BYTES_MAX))).is_some());
     }
 }
