@@ -322,7 +322,9 @@ impl CreditsState {
     fn headroom(&self, amount: u64) -> u64 {
         match self.order {
             WaiterOrder::Arrival => 0,
-            WaiterOrder::SmallestFirst { headroom_max } => amount.min(headroom_max),
+            WaiterOrder::SmallestFirst { headroom_max } => {
+                amount.min(headroom_max).min(self.total / 3)
+            }
         }
     }
 
@@ -353,8 +355,8 @@ impl Credits {
     }
 
     /// Creates a budget in which large amounts don't delay small ones. The smallest waiter is
-    /// served first, so a large one can starve. Each taker leaves as much free as it takes, or
-    /// `headroom_max` if that is less.
+    /// served first, so a large one can starve. Each taker leaves as much free as it takes, up to
+    /// `headroom_max` and a third of the total.
     pub fn smallest_first(total: u64, headroom_max: u64) -> Self {
         Self::with_order(total, WaiterOrder::SmallestFirst { headroom_max })
     }
@@ -424,6 +426,17 @@ impl Credits {
             amount,
             linked: None,
         })
+    }
+
+    /// Takes `amount` like [`Self::try_take`], unless less than the total divided by `divisor`
+    /// would stay free. For a share, that must hold for its parent too.
+    pub fn try_take_leaving(&self, amount: u64, divisor: u64) -> Option<Credit> {
+        let has_spare = |budget: &Credits| budget.free() >= amount + budget.total() / divisor;
+        if has_spare(self) && self.parent().as_ref().is_none_or(has_spare) {
+            self.try_take(amount)
+        } else {
+            None
+        }
     }
 
     /// Returns an empty credit, even if other tasks are waiting.

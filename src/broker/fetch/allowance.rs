@@ -1,6 +1,6 @@
 //! The memory for the records of one response.
 
-use corelog_rt::Credit;
+use corelog_rt::{BoxFuture, Credit};
 
 use super::budget::ResponseLimits;
 use super::{RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX};
@@ -78,18 +78,20 @@ impl<'a> ReadAllowance<'a> {
         true
     }
 
-    /// Waits until it can reserve a little more than `bytes`, or the whole pool if that is smaller.
-    /// The response is then limited to that size. The caller must hold no records while it waits.
-    pub(crate) async fn reserve(&mut self, bytes: u64) {
-        let Some(pool) = self.pool else {
-            return;
-        };
-        let bytes = bytes + ARRIVING_BYTES_MAX;
-        self.bytes_max = self.bytes_max.min(bytes);
+    /// Returns the wait for a little more memory than `bytes`, or for the whole pool if that is
+    /// smaller. The caller must hold no reservation meanwhile.
+    ///
+    /// # Panics
+    /// Without a pool, because [`Self::try_cover`] never fails then.
+    pub(crate) fn wait_for(&self, bytes: u64) -> BoxFuture<'a, Credit> {
+        let pool = self.pool.expect("only a pool can be short");
+        pool.reserve(bytes + ARRIVING_BYTES_MAX)
+    }
 
-        // Release the old reservation first, or the wait could depend on it.
-        self.credit = None;
-        self.credit = Some(pool.reserve(bytes).await);
+    /// Accepts the result of [`Self::wait_for`] with these `bytes`, and limits the response to it.
+    pub(crate) fn accept(&mut self, bytes: u64, credit: Credit) {
+        self.bytes_max = self.bytes_max.min(bytes + ARRIVING_BYTES_MAX);
+        self.credit = Some(credit);
     }
 
     /// Returns the reservation, which must be held until the records are sent.

@@ -248,6 +248,13 @@ impl Cursor {
         }
     }
 
+    /// Whether the last read has returned an error.
+    pub(super) fn has_failed(&self) -> bool {
+        self.last_read
+            .as_ref()
+            .is_some_and(|read| read.outcome.is_err())
+    }
+
     /// Whether the last read has failed or has left batches out. Waiting would change neither.
     pub(super) fn ends_wait(&self) -> bool {
         self.fetched().is_none_or(|fetched| fetched.has_more)

@@ -343,6 +343,27 @@ impl CursorSet {
         held_bytes
     }
 
+    /// Keeps only the batches that fit `bytes_max` together, even if the first one is larger.
+    /// Returns their size.
+    pub(crate) fn keep_small_batches(&mut self, due: &[usize], bytes_max: u64) -> u64 {
+        let mut held_bytes = 0;
+        for index in due {
+            let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
+            cursor.truncate(Grant {
+                bytes: bytes_max - held_bytes,
+                min_one_batch: false,
+            });
+            held_bytes += cursor.held_bytes();
+        }
+        held_bytes
+    }
+
+    /// Whether the read of a cursor at `due` has failed.
+    pub(crate) fn has_failed(&self, due: &[usize]) -> bool {
+        due.iter()
+            .any(|index| self.entry(*index).cursor.has_failed())
+    }
+
     /// Whether the read of a cursor at `due` has failed or has left batches out.
     pub(crate) fn ends_wait(&self, due: &[usize]) -> bool {
         due.iter()

@@ -17,9 +17,11 @@
 //! The words differ by who acts. A read *arms* a watch, a watch sends *notices*, and only a fetch
 //! *waits*.
 
+use std::cell::Cell;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::time::Duration;
 
 use corelog_base::{GroupId, TypedRequest};
 use corelog_rt::{Credit, Notify, Shared};
@@ -30,7 +32,10 @@ use crate::api::{
     FetchOptions, FetchPart, FetchRequest, FetchedPartition, Isolation, PartitionKey,
 };
 use crate::core::{Core, FetcherState, change_watches, route};
-use crate::fetch::{CursorSet, PlannedRead, ReadAllowance, RecordMemory, WaitDecision};
+use crate::fetch::{
+    CursorSet, PlannedRead, ReadAllowance, RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX,
+    WaitDecision,
+};
 use crate::step::message::{ShardFetchRequest, ShardRead};
 use crate::step::shard_requests;
 use crate::step::watch::{WatchChange, WatchId, WatchRequest};
@@ -39,6 +44,11 @@ use crate::{Broker, Error, Outcomes, Result};
 /// The memory that one partition of a fetcher takes on both cores: its cursor, its entries in the
 /// lists of the set, and its watch.
 const WATCHED_PARTITION_BYTES: u64 = 384;
+
+/// How long a large batch that waits for memory holds back the records of others at first.
+const MEMORY_WAIT_MIN: Duration = Duration::from_millis(100);
+/// The longest such wait, after many fetches have given up. Clients time out after 30 s.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(20);
 
 impl Broker {
     /// Returns a fetcher without partitions.
@@ -51,6 +61,7 @@ impl Broker {
             id: self.0.fetchers.with(|all| all.insert(state.clone())),
             core: Rc::clone(&self.0),
             state,
+            memory_wait: Cell::new(MEMORY_WAIT_MIN),
         }
     }
 
@@ -83,6 +94,8 @@ pub struct Fetcher {
     /// The id under which notices find `state` on this core.
     id: u64,
     state: FetcherState,
+    /// How long the next read waits for memory before it returns only its small batches.
+    memory_wait: Cell<Duration>,
 }
 
 /// What a fetch has read for its response.
@@ -257,25 +270,87 @@ impl Fetcher {
         watch_bytes: Option<u64>,
     ) -> ResponseRead {
         let mut allowance = ReadAllowance::new(memory, options);
-        let mut has_waited_for_memory = false;
-        loop {
-            let due = self.with_cursors(|cursors| cursors.due_cursors());
-            let bytes = self
-                .read_in_rounds(&due, options, &mut allowance, watch_bytes)
-                .await;
-            if has_waited_for_memory || allowance.try_cover(bytes) {
+        let due = self.with_cursors(|cursors| cursors.due_cursors());
+        let bytes = self
+            .read_in_rounds(&due, options, &mut allowance, watch_bytes)
+            .await;
+        if allowance.try_cover(bytes) {
+            return self.finish_read(&due, bytes, allowance);
+        }
+
+        let read = self.read_with_little_memory(options, memory, watch_bytes, (due, bytes));
+        Box::pin(read).await
+    }
+
+    /// Continues a read of the cursors at `due` whose `bytes` have found no memory, because of a
+    /// large batch. It drops that batch, waits for the memory, and reads again.
+    ///
+    /// If other partitions have small batches or errors, it returns those after a while. It then
+    /// loses its place in the queue, so the next fetch waits twice as long.
+    async fn read_with_little_memory(
+        &self,
+        options: FetchOptions,
+        memory: Option<&dyn RecordMemory>,
+        watch_bytes: Option<u64>,
+        (mut due, bytes): (SmallList<usize>, u64),
+    ) -> ResponseRead {
+        let rt = &self.core.rt;
+        let patience = self.memory_wait.get();
+        let deadline = rt.now() + patience;
+        let mut allowance = ReadAllowance::new(memory, options);
+        let mut reserved = allowance.wait_for(bytes);
+
+        let credit = loop {
+            let (small_bytes, has_failed) = self.with_cursors(|cursors| {
+                let small_bytes = cursors.keep_small_batches(&due, UNRESERVED_RESPONSE_BYTES_MAX);
+                (small_bytes, cursors.has_failed(&due))
+            });
+            let can_respond = small_bytes > 0 || has_failed;
+            let others_are_due = async {
+                if !can_respond {
+                    self.state.notice_arrived.notified().await;
+                }
+                rt.sleep(deadline.since(rt.now())).await;
+                None
+            };
+            if let Some(credit) = or(async { Some(reserved.as_mut().await) }, others_are_due).await
+            {
+                break credit;
+            }
+
+            if can_respond {
+                self.memory_wait.set((patience * 2).min(MEMORY_WAIT_MAX));
                 return ResponseRead {
-                    bytes,
-                    ends_wait: self.with_cursors(|cursors| cursors.ends_wait(&due)),
-                    credit: allowance.into_credit(),
+                    bytes: small_bytes,
+                    ends_wait: true,
+                    credit: None,
                 };
             }
 
-            // A large batch exceeds the allowance. Read it again once it has memory. Otherwise a
-            // slow client could hold unreserved memory indefinitely.
+            // Another partition has changed. Only its small batches are kept.
             self.with_cursors(CursorSet::release_batches);
-            allowance.reserve(bytes).await;
-            has_waited_for_memory = true;
+            due = self.with_cursors(|cursors| cursors.due_cursors());
+            let mut unreserved = ReadAllowance::new(memory, options);
+            self.read_in_rounds(&due, options, &mut unreserved, watch_bytes)
+                .await;
+        };
+
+        self.with_cursors(CursorSet::release_batches);
+        allowance.accept(bytes, credit);
+        let due = self.with_cursors(|cursors| cursors.due_cursors());
+        let bytes = self
+            .read_in_rounds(&due, options, &mut allowance, watch_bytes)
+            .await;
+        self.finish_read(&due, bytes, allowance)
+    }
+
+    /// Returns the result of a read that has memory for all its `bytes`.
+    fn finish_read(&self, due: &[usize], bytes: u64, allowance: ReadAllowance<'_>) -> ResponseRead {
+        self.memory_wait.set(MEMORY_WAIT_MIN);
+        ResponseRead {
+            bytes,
+            ends_wait: self.with_cursors(|cursors| cursors.ends_wait(due)),
+            credit: allowance.into_credit(),
         }
     }
 

@@ -4,7 +4,8 @@
 //! 2. The member gives the connection up, and commits 10 and then 20 on a new one.
 //! 3. The first commit arrives. Its epoch is still valid, so it would set the group back to 10.
 //!
-//! In the same way, a late EndTxn would end the producer's next transaction.
+//! In the same way, a late EndTxn would end the producer's next transaction. That is only caught if
+//! the node has noticed the close, because a client may also use several connections in turn.
 
 use corelog_base::{Monotonic, TimestampMs};
 
@@ -16,6 +17,9 @@ pub struct ClientConnection {
     pub accepted_at: Monotonic,
     /// The time at which the node noticed that the client had closed it, or `None` if it is open.
     pub closed_at: Option<Monotonic>,
+    /// Whether the client was still connected some time after this request was first refused. It
+    /// then waits for the response, and uses several connections in turn.
+    pub has_stayed_open: bool,
 }
 
 impl ClientConnection {

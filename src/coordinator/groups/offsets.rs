@@ -5,7 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Bound;
 use std::time::Duration;
 
-use corelog_base::{MirrorRole, Monotonic, ProducerEpoch, ProducerId, TimestampMs, TopicId};
+use corelog_base::{
+    MirrorRole, Monotonic, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicId,
+};
 use corelog_wire::kafka::OffsetAuthor;
 
 use super::records;
@@ -102,10 +104,12 @@ impl StoredOffset {
     }
 
     /// Returns whether this offset has overtaken a commit: it came on a later connection, and
-    /// either from the same member or after the commit's client had disconnected.
+    /// either from the same member or after the commit's client had disconnected. A client that
+    /// has stayed connected may still advance to `new_offset`.
     fn supersedes(
         &self,
         commit: &OffsetCommitParams,
+        new_offset: Offset,
         sender: Option<CommitSender>,
         env: &CoordinatorEnv<'_>,
     ) -> bool {
@@ -115,6 +119,10 @@ impl StoredOffset {
             return false;
         };
         if stored.accepted_at <= sender.accepted_at {
+            return false;
+        }
+
+        if connection.has_stayed_open && new_offset >= self.committed.offset {
             return false;
         }
 
@@ -332,8 +340,9 @@ impl GroupOffsets {
                 }
 
                 let supersedes = |topics: &OffsetsByTopic| {
-                    find_offset(topics, &topic.name, partition.partition)
-                        .is_some_and(|offset| offset.supersedes(commit, sender, env))
+                    find_offset(topics, &topic.name, partition.partition).is_some_and(|offset| {
+                        offset.supersedes(commit, partition.offset, sender, env)
+                    })
                 };
                 // A pending offset names no member, so it supersedes only a closed connection.
                 let mut pending = self.pending.values().map(|staged| &staged.topics);

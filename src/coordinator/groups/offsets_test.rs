@@ -49,6 +49,7 @@ fn connect(harness: &mut GroupHarness) -> ClientConnection {
     ClientConnection {
         accepted_at: harness.now,
         closed_at: None,
+        has_stayed_open: false,
     }
 }
 

@@ -96,13 +96,6 @@ impl TransactionCoordinator {
             }
             TxnRequest::End(end) => {
                 let transition = self.with_transaction(&end.transactional_id, |transaction| {
-                    // A request can't mean a transaction that began after its client had left.
-                    let is_late = end.connection.is_some_and(|connection| {
-                        connection.was_closed_before(transaction.started_at, cx)
-                    });
-                    if is_late {
-                        return Err(Error::InvalidTransactionState);
-                    }
                     transaction.end_txn(end)
                 });
                 (end.transactional_id.clone(), transition)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use corelog_base::TimestampMs;
+use corelog_base::{Monotonic, TimestampMs};
 
 use super::testing::{TxnHarness, add, end, producer};
 use super::transaction::{CLIENT_EPOCH_MAX, TxnMetadata, TxnPhase};
@@ -42,34 +42,37 @@ fn a_transaction_of_the_older_protocol_keeps_its_epoch() {
 }
 
 #[test]
-fn a_closed_connection_ends_no_transaction_that_began_after_it_closed() {
+fn a_closed_connection_ends_no_transaction_after_a_later_one_has() {
     let mut harness = TxnHarness::new();
     let first = harness.init("a", None).unwrap();
-    harness.add("a", first, TxnProtocol::Classic).unwrap();
-    harness.advance(SECOND);
+    let mut begin_and_end = |accepted_at, closed_at: Option<u64>| {
+        harness.add("a", first, TxnProtocol::Classic).unwrap();
+        let connection = ClientConnection {
+            accepted_at: Monotonic(accepted_at),
+            closed_at: closed_at.map(Monotonic),
+            has_stayed_open: false,
+        };
+        harness.send(TxnRequest::End(EndTxnParams {
+            transactional_id: "a".to_owned(),
+            producer: first,
+            protocol: TxnProtocol::Classic,
+            committed: true,
+            spare_id: None,
+            connection: Some(connection),
+        }));
+        let state = harness.state("a");
+        harness.deliver_markers();
+        state
+    };
 
-    let late_end = TxnRequest::End(EndTxnParams {
-        transactional_id: "a".to_owned(),
-        producer: first,
-        protocol: TxnProtocol::Classic,
-        committed: true,
-        spare_id: None,
-        connection: Some(ClientConnection {
-            accepted_at: harness.now,
-            closed_at: Some(harness.now),
-        }),
-    });
-    harness.advance(SECOND);
-    assert!(harness.request(late_end.clone()).is_ok());
-    harness.deliver_markers();
-    assert_eq!(harness.state("a"), "CompleteCommit");
-
-    harness.add("a", first, TxnProtocol::Classic).unwrap();
+    assert_eq!(begin_and_end(1, Some(2)), "PrepareCommit");
+    assert_eq!(begin_and_end(3, None), "PrepareCommit");
     assert_eq!(
-        harness.request(late_end),
-        Err(Error::InvalidTransactionState)
+        begin_and_end(1, None),
+        "PrepareCommit",
+        "a pool of connections"
     );
-    assert_eq!(harness.state("a"), "Ongoing");
+    assert_eq!(begin_and_end(1, Some(2)), "Ongoing");
 }
 
 /// A client may combine version 12 of Produce with version 4 of EndTxn.

@@ -19,6 +19,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use corelog_broker::UNRESERVED_RESPONSE_BYTES_MAX;
 use corelog_rt::{Credit, Runtime, Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::{or, zip};
@@ -122,7 +123,7 @@ impl ServerConnection {
         if self.session.disconnect().time().is_some() {
             let submitted = or(
                 self.service.out_of_band_submitted(),
-                self.grace_period_ended(),
+                self.grace_period_ended(DISCONNECT_TIMEOUT),
             );
             or(responses.as_mut(), submitted).await;
         }
@@ -167,7 +168,7 @@ impl ServerConnection {
             planned.ok()
         };
         let ended = async {
-            self.grace_period_ended().await;
+            self.grace_period_ended(DISCONNECT_TIMEOUT).await;
             None
         };
 
@@ -180,15 +181,14 @@ impl ServerConnection {
         self.pipeline.end(CloseReason::Disconnected);
     }
 
-    /// Waits until the node ends the connection, or the client has been gone for
-    /// [`DISCONNECT_TIMEOUT`].
-    async fn grace_period_ended(&self) {
+    /// Waits until the node ends the connection, or the client has been gone for `period`.
+    async fn grace_period_ended(&self, period: Duration) {
         self.pipeline.ended().await;
         let Some(disconnected_at) = self.session.disconnect().time() else {
             return;
         };
 
-        let time_left = (disconnected_at + DISCONNECT_TIMEOUT).since(self.rt.now());
+        let time_left = (disconnected_at + period).since(self.rt.now());
         if !time_left.is_zero() {
             Box::pin(or(self.pipeline.closed_by_node(), self.rt.sleep(time_left))).await;
         }
@@ -395,11 +395,9 @@ impl ServerConnection {
     /// Runs a request once the earlier ones have finished. Returns the reason why the connection
     /// has ended if the request is given up.
     async fn run_exclusively(&self, frame: RequestFrame) -> Result<Reply, CloseReason> {
-        let has_effect = self.service.has_effect(&frame.bytes);
+        let grace_period = self.service.effect(&frame.bytes).time_after_disconnect();
         let given_up = async {
-            if has_effect {
-                self.grace_period_ended().await;
-            }
+            self.grace_period_ended(grace_period).await;
             Err(self.pipeline.ended().await)
         };
 
@@ -487,7 +485,8 @@ impl ServerConnection {
         }
 
         let gauge = self.session.read_speed_gauge();
-        if !credits.is_empty() {
+        // A small response fits the socket's buffer, whatever the client's speed.
+        if !credits.is_empty() && bytes > UNRESERVED_RESPONSE_BYTES_MAX {
             gauge.start_transfer(self.rt.now(), bytes);
         }
         self.pipeline

@@ -17,7 +17,8 @@ use super::options::{
     UNSENT_BYTES_MAX,
 };
 use super::service::{
-    Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started, Task,
+    Reply, RequestEffect, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started,
+    Task,
 };
 use super::session::ClientSession;
 use super::testing::{MemoryClient, TestRuntime};
@@ -77,7 +78,8 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 /// - `v` runs concurrently, but its start waits for the test, like a transaction's verification.
 /// - `d` runs concurrently, and is deferred until the test completes it, like a lent check.
 /// - `w` runs exclusively, and waits for the test.
-/// - `C` is like `w`, and has an effect.
+/// - `C` is like `w`, and makes a fenced change.
+/// - `U` makes an unfenced change at once.
 /// - `R` gets a response from the pool, whose size follows.
 /// - `0` runs concurrently, and has no response.
 /// - `x` closes the connection.
@@ -91,8 +93,12 @@ impl RequestService for EchoService {
         }
     }
 
-    fn has_effect(&self, frame: &[u8]) -> bool {
-        matches!(frame.first(), Some(b'C'))
+    fn effect(&self, frame: &[u8]) -> RequestEffect {
+        match frame.first() {
+            Some(b'C') => RequestEffect::Fenced,
+            Some(b'U') => RequestEffect::Unfenced,
+            _ => RequestEffect::None,
+        }
     }
 
     fn start(&self, frame: RequestFrame) -> Task<Started> {

@@ -36,6 +36,18 @@ fn the_changes_of_a_closed_connection_share_one_deadline() {
 }
 
 #[test]
+fn an_unfenced_change_does_not_start_late() {
+    let setup = EchoFixture::new();
+    let client = setup.rt.dial();
+    send(&client, &["w", "U1", "p", "U2", "C"]);
+    client.close();
+
+    setup.rt.advance(SECOND);
+    setup.complete("p");
+    assert_eq!(setup.started(), ["w", "U1", "p", "C"]);
+}
+
+#[test]
 fn a_throttled_change_is_dropped() {
     let setup = EchoFixture::new();
     let client = setup.rt.dial();

@@ -21,7 +21,7 @@ use super::pipeline::RequestPipeline;
 use super::quota_wait::QuotaWait;
 use super::service::{RequestFrame, RequestOrdering};
 use super::session::ClientSession;
-use super::speed::{ClientSpeed, FAST_TRANSFER_TIME, SpeedGauge};
+use super::speed::{ClientSpeed, SpeedGauge};
 
 /// Describes how a protocol divides its byte stream into frames.
 #[derive(Clone, Copy)]
@@ -246,11 +246,8 @@ impl<S: Stream> FrameReader<S> {
             .await?;
         self.pipeline.set_frame_suspended(true);
 
-        let speed = if rt.now().since(started_at) > FAST_TRANSFER_TIME {
-            ClientSpeed::Slow
-        } else {
-            self.speed.speed(|| rt.now())
-        };
+        let speed = self.speed.speed(bytes.into(), || rt.now());
+        let speed = speed.after_first_bytes(rt.now().since(started_at));
         Ok(self.session.pools().frames.admit(speed, bytes.into()).await)
     }
 

@@ -72,12 +72,7 @@ impl FetcherSlot {
             kept.pooled_memory = None;
             // Watches only save work, but a subscription without memory is refused. So watches
             // leave half of the pool.
-            let leaves_half = |pool: &Credits| pool.free() >= needed_bytes + pool.total() / 2;
-            if !leaves_half(pool) || !pool.parent().iter().all(leaves_half) {
-                return;
-            }
-
-            kept.pooled_memory = pool.try_take(needed_bytes);
+            kept.pooled_memory = pool.try_take_leaving(needed_bytes, 2);
             if kept.pooled_memory.is_none() {
                 return;
             }

@@ -69,7 +69,8 @@ pub(crate) use push_sender::PushSender;
 pub(crate) use request_timer::FrameLabels;
 pub use response_memory::ResponseMemory;
 pub(crate) use service::{
-    OutOfBandReply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, ServiceSnapshot,
+    OutOfBandReply, RequestEffect, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
+    ServiceSnapshot,
 };
 pub use service::{Reply, Started, Task};
 pub(crate) use session::ClientSession;

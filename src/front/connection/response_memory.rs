@@ -7,7 +7,7 @@ use futures_lite::future::or;
 use super::service::Reply;
 use super::session::ClientSession;
 
-/// The state of one request's search for the memory of its response.
+/// Reserves the memory for one request's response.
 ///
 /// A response that finds none must not wait for it, because the response itself is that memory. So
 /// a request that changes nothing drops its response, waits, and is handled again.
@@ -18,7 +18,7 @@ pub struct ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// Begins the search for a request that may be handled twice.
+    /// Creates the helper for a request that may be handled twice.
     pub(crate) fn for_repeatable_request() -> Self {
         Self {
             can_repeat: true,
@@ -26,7 +26,7 @@ impl ResponseMemory {
         }
     }
 
-    /// Begins the search for a request that is handled once. If its response is expected to be
+    /// Creates the helper for a request that is handled once. If its response is expected to be
     /// large, this waits for that memory now.
     pub(crate) async fn for_single_run(session: &ClientSession, expected_bytes: u64) -> Self {
         let mut reserved = None;

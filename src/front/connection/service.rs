@@ -10,6 +10,7 @@ use corelog_broker::sample::RequestTiming;
 use corelog_rt::Credit;
 
 use super::frame_reader::Framing;
+use super::options::{DISCONNECT_TIMEOUT, UNFENCED_DISCONNECT_TIMEOUT};
 use super::push_sender::PushSender;
 
 /// A boxed future that stays on its core.
@@ -42,6 +43,29 @@ pub(crate) enum RequestOrdering {
     /// The request bypasses the queue: [`RequestService::handle_out_of_band`] handles it as soon as
     /// it is read.
     OutOfBand,
+}
+
+/// The kind of change that a request makes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RequestEffect {
+    /// The request only reads.
+    None,
+    /// A late request could undo what its client has done since on a new connection. For example,
+    /// it could delete a topic that was created again.
+    Unfenced,
+    /// A coordinator refuses a late request, by its epoch or by its connection.
+    Fenced,
+}
+
+impl RequestEffect {
+    /// Returns how long such a request may start or run after its client has disconnected.
+    pub(super) fn time_after_disconnect(self) -> Duration {
+        match self {
+            Self::None => Duration::ZERO,
+            Self::Unfenced => UNFENCED_DISCONNECT_TIMEOUT,
+            Self::Fenced => DISCONNECT_TIMEOUT,
+        }
+    }
 }
 
 /// The result of starting a request: its reply, or a future for it.
@@ -175,20 +199,18 @@ pub(crate) trait RequestService: 'static {
         true
     }
 
-    /// Returns whether a request with [`RequestOrdering::Exclusive`] can change anything, and so
-    /// must run although its client has disconnected.
-    fn has_effect(&self, frame: &[u8]) -> bool;
+    /// Returns what a request with [`RequestOrdering::Exclusive`] can change, which decides how
+    /// long it may run after its client has disconnected.
+    fn effect(&self, frame: &[u8]) -> RequestEffect;
 
     /// Charges a starting request to its client's quotas.
     fn charge_quotas(&self, _frame: &[u8]) {}
 
-    /// Starts a request. The future may be dropped, and may then have been executed in part:
+    /// Starts a request. The future may be dropped, and may then have been executed in part. When
+    /// the node ends the connection, a concurrent request has some more seconds, and an exclusive
+    /// one has none. When the client disconnects, an exclusive one has the time of its [effect].
     ///
-    /// | request | dropped |
-    /// |---|---|
-    /// | concurrent | some seconds after the node has ended the connection |
-    /// | exclusive, with an effect | when the node ends it, or some seconds after a disconnect |
-    /// | exclusive, without an effect | as soon as either side ends it |
+    /// [effect]: RequestService::effect
     ///
     /// While the session [has deferred requests](super::ClientSession::has_deferred_requests), a
     /// concurrent request must not be submitted before it has returned [`Started::Deferred`].

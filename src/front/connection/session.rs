@@ -196,6 +196,7 @@ impl ClientSession {
         ClientConnection {
             accepted_at: self.0.transport.accepted_at,
             closed_at: self.disconnect().time(),
+            has_stayed_open: false,
         }
     }
 
@@ -210,9 +211,10 @@ impl ClientSession {
         &self.0.transport.read_speed
     }
 
-    /// Returns how fast the client is expected to read its next response.
-    fn read_speed(&self) -> ClientSpeed {
-        self.read_speed_gauge().speed(|| self.0.transport.rt.now())
+    /// Returns how fast the client is expected to read a response of this size.
+    fn read_speed(&self, bytes: u64) -> ClientSpeed {
+        self.read_speed_gauge()
+            .speed(bytes, || self.0.transport.rt.now())
     }
 
     /// Returns the certificate chain that the client has presented, and whose key it has. A
@@ -326,15 +328,19 @@ impl ClientSession {
 impl RecordMemory for ClientSession {
     fn try_reserve_spare(&self, bytes: u64) -> Option<Credit> {
         let pool = &self.pools().responses;
-        pool.try_reserve_spare(self.read_speed(), bytes)
+        pool.try_reserve_spare(self.read_speed(bytes), bytes)
     }
 
     fn try_reserve(&self, bytes: u64) -> Option<Credit> {
         let pool = &self.pools().responses;
-        pool.try_reserve(self.read_speed(), bytes)
+        pool.try_reserve(self.read_speed(bytes), bytes)
     }
 
     fn reserve(&self, bytes: u64) -> BoxFuture<'_, Credit> {
-        Box::pin(self.pools().responses.reserve(self.read_speed(), bytes))
+        Box::pin(
+            self.pools()
+                .responses
+                .reserve(self.read_speed(bytes), bytes),
+        )
     }
 }

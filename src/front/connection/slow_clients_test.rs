@@ -77,7 +77,7 @@ fn senders_at_the_minimum_rate_delay_nobody_and_all_finish() {
 fn senders_that_begin_fast_delay_no_proven_client_and_no_smaller_frame() {
     let setup = small_listener();
     let proven = setup.rt.dial();
-    assert_starts_at_once(&setup, &proven, 100_000);
+    assert_starts_at_once(&setup, &proven, 1 << 20);
 
     let _stalled = [(); 20].map(|()| begin_frame(&setup, 1 << 20, 500_000));
     assert_starts_at_once(&setup, &proven, 1 << 20);
@@ -95,9 +95,23 @@ fn proven_senders_that_turn_slow_delay_no_new_client() {
 
     for part in request[..40_000].chunks(20_000) {
         senders.iter().for_each(|sender| sender.send(part));
-        setup.rt.advance(SECOND);
+        setup.rt.advance(20_000 * SECOND / RATE_MIN as u32);
     }
     assert_starts_at_once(&setup, &setup.rt.dial(), 1 << 20);
+}
+
+#[test]
+fn one_lost_packet_does_not_put_a_fast_sender_behind_slow_ones() {
+    let setup = small_listener();
+    let proven = setup.rt.dial();
+    assert_starts_at_once(&setup, &proven, 100_000);
+    let _slow = [(); 100].map(|()| begin_frame(&setup, 100_000, 10));
+
+    let request = frame(&append(100_000));
+    proven.send(&request[..1000]);
+    setup.rt.advance(SECOND / 4);
+    proven.send(&request[1000..]);
+    assert_eq!(setup.started().len(), 2);
 }
 
 #[test]
@@ -158,6 +172,26 @@ fn readers_at_the_minimum_rate_delay_no_proven_client_and_all_finish() {
             .all(|reader| reader.received().len() == 300_000)
     );
     assert_eq!(setup.listener.counters().connections_expired, 0);
+}
+
+#[test]
+fn a_small_response_does_not_prove_that_a_reader_is_fast() {
+    let setup = small_listener();
+    let proven = setup.rt.dial();
+    assert_receives_at_once(&proven, 100_000);
+
+    let _stalled = [(); 20]
+        .map(|()| {
+            let reader = setup.rt.dial();
+            assert_receives_at_once(&reader, 70_000);
+            reader
+        })
+        .map(|reader| {
+            reader.set_receive_window(Some(0));
+            send(&reader, &["R300000"]);
+            reader
+        });
+    assert_receives_at_once(&proven, 300_000);
 }
 
 /// A kernel opens a large receive window in steps.

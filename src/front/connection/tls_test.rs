@@ -13,8 +13,8 @@ use corelog_tls::{
 use super::connection_test::SECOND;
 use super::testing::{MemoryClient, TestRuntime};
 use super::{
-    ClientListener, ClientSession, ListenerBudget, ListenerOptions, Reply, RequestFrame,
-    RequestOrdering, RequestService, ResponseFrame, Started, Task,
+    ClientListener, ClientSession, ListenerBudget, ListenerOptions, Reply, RequestEffect,
+    RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started, Task,
 };
 use crate::tls::{CertificateAuth, ListenerTls};
 
@@ -28,8 +28,8 @@ impl RequestService for WhoAmIService {
         RequestOrdering::Exclusive
     }
 
-    fn has_effect(&self, _: &[u8]) -> bool {
-        false
+    fn effect(&self, _: &[u8]) -> RequestEffect {
+        RequestEffect::None
     }
 
     fn start(&self, _: RequestFrame) -> Task<Started> {

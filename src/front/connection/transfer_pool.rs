@@ -106,9 +106,9 @@ impl TransferPool {
     /// Reserves `bytes` that the caller can do without, such as for a larger response. It leaves a
     /// quarter of the common part and half of the others for reservations that can't be smaller.
     pub(crate) fn try_reserve_spare(&self, speed: ClientSpeed, bytes: u64) -> Option<Credit> {
-        let admission = try_take_leaving(&self.common, bytes, 4).or_else(|| {
+        let admission = self.common.try_take_leaving(bytes, 4).or_else(|| {
             self.faster_parts(speed)
-                .find_map(|part| try_take_leaving(part, bytes, 2))
+                .find_map(|part| part.try_take_leaving(bytes, 2))
         });
         self.try_add_memory(admission?, bytes)
     }
@@ -133,17 +133,6 @@ impl TransferPool {
     fn try_add_memory(&self, admission: Credit, bytes: u64) -> Option<Credit> {
         let memory = self.memory.try_take(bytes.min(self.memory.total()))?;
         Some(memory.linked_with(admission))
-    }
-}
-
-/// Takes `bytes` from a part, unless less than its size divided by `divisor` would stay free. For a
-/// principal's share, that must hold for the core's part too.
-fn try_take_leaving(part: &Credits, bytes: u64, divisor: u64) -> Option<Credit> {
-    let has_spare = |part: &Credits| part.free() >= bytes + part.total() / divisor;
-    if has_spare(part) && part.parent().as_ref().is_none_or(has_spare) {
-        part.try_take(bytes)
-    } else {
-        None
     }
 }
 

@@ -11,7 +11,7 @@ use corelog_wire::kafka::{ApiKey, ApiVersion};
 use super::call::{KafkaCall, MalformedRequest};
 use super::handlers;
 use crate::access::RequiredAcls;
-use crate::connection::{Reply, Started, Task};
+use crate::connection::{Reply, RequestEffect, Started, Task};
 
 /// One row of the [`ApiTable`]: a Kafka API, and how it is served.
 #[derive(Debug)]
@@ -100,38 +100,53 @@ impl ApiSpec {
     }
 }
 
-/// Whether the requests of this API change nothing. Such a request is dropped if its client
-/// disconnects.
-pub(super) fn is_read_only(api: ApiKey) -> bool {
-    matches!(
-        api,
+/// Returns the kind of change that the requests of this API make.
+pub(super) fn effect_of(api: ApiKey) -> RequestEffect {
+    match api {
         ApiKey::Fetch
-            | ApiKey::ApiVersions
-            | ApiKey::FindCoordinator
-            | ApiKey::ListOffsets
-            | ApiKey::OffsetFetch
-            | ApiKey::OffsetForLeaderEpoch
-            | ApiKey::ConsumerGroupDescribe
-            | ApiKey::DescribeAcls
-            | ApiKey::DescribeClientQuotas
-            | ApiKey::DescribeCluster
-            | ApiKey::DescribeConfigs
-            | ApiKey::DescribeGroups
-            | ApiKey::DescribeLogDirs
-            | ApiKey::DescribeProducers
-            | ApiKey::DescribeQuorum
-            | ApiKey::DescribeShareGroupOffsets
-            | ApiKey::DescribeTier
-            | ApiKey::DescribeTopicPartitions
-            | ApiKey::DescribeTransactions
-            | ApiKey::DescribeUserScramCredentials
-            | ApiKey::ListConfigResources
-            | ApiKey::ListGroups
-            | ApiKey::ListPartitionReassignments
-            | ApiKey::ListTransactions
-            | ApiKey::ShareGroupDescribe
-            | ApiKey::StreamsGroupDescribe
-    )
+        | ApiKey::ApiVersions
+        | ApiKey::FindCoordinator
+        | ApiKey::ListOffsets
+        | ApiKey::OffsetFetch
+        | ApiKey::OffsetForLeaderEpoch
+        | ApiKey::ConsumerGroupDescribe
+        | ApiKey::DescribeAcls
+        | ApiKey::DescribeClientQuotas
+        | ApiKey::DescribeCluster
+        | ApiKey::DescribeConfigs
+        | ApiKey::DescribeGroups
+        | ApiKey::DescribeLogDirs
+        | ApiKey::DescribeProducers
+        | ApiKey::DescribeQuorum
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::DescribeTier
+        | ApiKey::DescribeTopicPartitions
+        | ApiKey::DescribeTransactions
+        | ApiKey::DescribeUserScramCredentials
+        | ApiKey::ListConfigResources
+        | ApiKey::ListGroups
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::ListTransactions
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupDescribe => RequestEffect::None,
+        // A repeated login concerns only its own connection, and later requests may need it.
+        ApiKey::OffsetCommit
+        | ApiKey::TxnOffsetCommit
+        | ApiKey::AddOffsetsToTxn
+        | ApiKey::AddPartitionsToTxn
+        | ApiKey::EndTxn
+        | ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::SyncGroup
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::StreamsGroupHeartbeat
+        | ApiKey::ShareAcknowledge
+        | ApiKey::ShareFetch
+        | ApiKey::SaslHandshake
+        | ApiKey::SaslAuthenticate => RequestEffect::Fenced,
+        _ => RequestEffect::Unfenced,
+    }
 }
 
 /// Builds an [`ApiSpec::start`] from an async function that returns the complete reply.

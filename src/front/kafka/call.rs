@@ -9,11 +9,13 @@ use corelog_broker::sample::RequestTiming;
 use corelog_rt::{Credit, Shared};
 use corelog_wire::kafka::{ApiKey, Encoder, Message, RequestHeader};
 
-use super::api::{ApiSpec, MemoryEstimate, is_read_only};
+use super::api::{ApiSpec, MemoryEstimate, effect_of};
 use super::context::KafkaContext;
 use super::quotas;
 use super::refused_batches::RefusedBatches;
-use crate::connection::{ApiId, ClientSession, Reply, RequestFrame, ResponseFrame, ResponseMemory};
+use crate::connection::{
+    ApiId, ClientSession, Reply, RequestEffect, RequestFrame, ResponseFrame, ResponseMemory,
+};
 pub use crate::operation::ApiError;
 use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
 
@@ -158,10 +160,10 @@ impl KafkaCall {
         self.session.pools().take_work(bytes).await
     }
 
-    /// Begins the search for the memory of this request's response.
+    /// Returns the helper that reserves the memory of this request's response once it is built.
     pub async fn response_memory(&self) -> ResponseMemory {
         // Metadata may create topics, but a repetition creates none again.
-        if is_read_only(self.api.key) || self.api.key == ApiKey::Metadata {
+        if effect_of(self.api.key) == RequestEffect::None || self.api.key == ApiKey::Metadata {
             return ResponseMemory::for_repeatable_request();
         }
 

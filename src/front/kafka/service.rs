@@ -8,14 +8,14 @@ use std::time::Duration;
 use corelog_rt::Shared;
 use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
 
-use super::api::is_read_only;
+use super::api::effect_of;
 use super::call::{KafkaCall, ParsedHeader};
 use super::context::KafkaContext;
 use super::refused_batches::RefusedBatches;
 use super::{handlers, quotas};
 use crate::connection::{
-    ClientSession, Reply, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
-    ResponseMemory, ServiceSnapshot, Started, Task,
+    ClientSession, Reply, RequestEffect, RequestFrame, RequestOrdering, RequestService,
+    ResponseFrame, ResponseMemory, ServiceSnapshot, Started, Task,
 };
 use crate::operation::{ConnectionThrottle, CutOffLookups};
 
@@ -184,9 +184,10 @@ impl RequestService for KafkaService {
         quotas::produce_acks(frame) != Some(0)
     }
 
-    fn has_effect(&self, frame: &[u8]) -> bool {
+    fn effect(&self, frame: &[u8]) -> RequestEffect {
         let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
-        !key.and_then(ApiKey::from_number).is_some_and(is_read_only)
+        let api = key.and_then(ApiKey::from_number);
+        api.map_or(RequestEffect::Unfenced, effect_of)
     }
 
     fn charge_quotas(&self, frame: &[u8]) {

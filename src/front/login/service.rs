@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::listener::ListenerLogins;
 use super::state::ConnectionLogin;
 use crate::connection::{
-    ClientSession, Framing, OutOfBandReply, PushSender, Reply, RequestFrame, RequestOrdering,
-    RequestService, ServiceSnapshot, Started, Task,
+    ClientSession, Framing, OutOfBandReply, PushSender, Reply, RequestEffect, RequestFrame,
+    RequestOrdering, RequestService, ServiceSnapshot, Started, Task,
 };
 
 /// Recognizes and answers the login requests of one wire protocol. Each connection has its own
@@ -96,8 +96,12 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
         self.handlers.expects_response(frame)
     }
 
-    fn has_effect(&self, frame: &[u8]) -> bool {
-        self.login.has_logged_in() && self.handlers.has_effect(frame)
+    fn effect(&self, frame: &[u8]) -> RequestEffect {
+        if self.login.has_logged_in() {
+            self.handlers.effect(frame)
+        } else {
+            RequestEffect::None
+        }
     }
 
     fn charge_quotas(&self, frame: &[u8]) {

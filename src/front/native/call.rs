@@ -13,7 +13,9 @@ use super::context::NativeContext;
 use super::listener::request_limits;
 use super::required_acls;
 use crate::access::RequiredAcls;
-use crate::connection::{ClientSession, Reply, RequestFrame, ResponseFrame, ResponseMemory};
+use crate::connection::{
+    ClientSession, Reply, RequestEffect, RequestFrame, ResponseFrame, ResponseMemory,
+};
 use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
 
 /// The error for a request that violates the native protocol. The connection is closed.
@@ -110,12 +112,13 @@ impl NativeCall {
         self.session.pools().take_work(bytes).await
     }
 
-    /// Begins the search for the memory of this request's response.
+    /// Returns the helper that reserves the memory of this request's response once it is built.
     pub(super) async fn response_memory(&self) -> ResponseMemory {
         match Api::from_number(self.header.api) {
             // A fetch has charged its quota, and reserves the memory for its records itself.
             Some(Api::Fetch) => ResponseMemory::for_single_run(&self.session, 0).await,
-            Some(api) if is_read_only(api) || matches!(api, Api::Hello | Api::Metadata) => {
+            Some(Api::Hello | Api::Metadata) => ResponseMemory::for_repeatable_request(),
+            Some(api) if effect_of(api) == RequestEffect::None => {
                 ResponseMemory::for_repeatable_request()
             }
             // The response to a change is smaller than its request.
@@ -167,17 +170,20 @@ impl NativeCall {
     }
 }
 
-/// Whether the requests of this API change nothing. Hello sets the client id by which quotas apply,
-/// and Metadata may create topics.
-pub(super) fn is_read_only(api: Api) -> bool {
-    matches!(
-        api,
+/// Returns the kind of change that the requests of this API make.
+pub(super) fn effect_of(api: Api) -> RequestEffect {
+    match api {
         Api::Fetch
-            | Api::ListOffsets
-            | Api::DescribeTopic
-            | Api::FindCoordinator
-            | Api::OffsetFetch
-    )
+        | Api::ListOffsets
+        | Api::DescribeTopic
+        | Api::FindCoordinator
+        | Api::OffsetFetch => RequestEffect::None,
+        // Hello concerns only its own connection. It sets the client id, by which quotas apply.
+        Api::Hello | Api::OffsetCommit | Api::TxnOffsetCommit | Api::EndTransaction => {
+            RequestEffect::Fenced
+        }
+        _ => RequestEffect::Unfenced,
+    }
 }
 
 impl NativeContext {

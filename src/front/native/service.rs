@@ -10,7 +10,7 @@ use corelog_cluster::QuotaKind;
 use corelog_rt::Shared;
 use corelog_wire::native::{Api, HEADER_BYTES};
 
-use super::call::{MalformedFrame, NativeCall, is_read_only};
+use super::call::{MalformedFrame, NativeCall, effect_of};
 use super::context::NativeContext;
 use super::handlers::heartbeat::HeartbeatQueue;
 use super::handlers::subscribe::{self, SubscribeVersion};
@@ -20,7 +20,7 @@ use super::handlers::{
 };
 use super::subscriptions::SubscriptionTable;
 use crate::connection::{
-    ClientSession, OutOfBandReply, PushSender, Reply, RequestFrame, RequestOrdering,
+    ClientSession, OutOfBandReply, PushSender, Reply, RequestEffect, RequestFrame, RequestOrdering,
     RequestService, Started, Task,
 };
 use crate::operation::{ConnectionThrottle, CutOffLookups};
@@ -144,8 +144,8 @@ impl RequestService for NativeService {
         }
     }
 
-    fn has_effect(&self, frame: &[u8]) -> bool {
-        !peek_api(frame).is_some_and(is_read_only)
+    fn effect(&self, frame: &[u8]) -> RequestEffect {
+        peek_api(frame).map_or(RequestEffect::None, effect_of)
     }
 
     fn charge_quotas(&self, frame: &[u8]) {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use corelog_rt::{Credit, Credits};
+use corelog_rt::Credit;
 
 use crate::connection::{ClientSpeed, MemoryPools};
 
@@ -56,7 +56,7 @@ impl WaitLimit {
             return Self::new(WAIT_MAX, None);
         }
 
-        let limit = if let Some(credit) = try_take_spare(&pools.streams, bytes) {
+        let limit = if let Some(credit) = pools.streams.try_take_leaving(bytes, FREE_POOL_DIVISOR) {
             Self::new(WAIT_MAX, Some(credit))
         } else if let Some(credit) = pools.frames.try_reserve_spare(ClientSpeed::Slow, bytes) {
             Self::new(BORROWING_WAIT_MAX, Some(credit))
@@ -76,13 +76,4 @@ impl WaitLimit {
             _credit: credit,
         }
     }
-}
-
-/// Takes `bytes` from a core's pool or a share of it, unless too little of the pool would be left.
-fn try_take_spare(pool: &Credits, bytes: u64) -> Option<Credit> {
-    let core_pool = pool.parent().unwrap_or_else(|| pool.clone());
-    if core_pool.free() < bytes + core_pool.total() / FREE_POOL_DIVISOR {
-        return None;
-    }
-    pool.try_take(bytes)
 }

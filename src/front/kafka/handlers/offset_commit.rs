@@ -1,10 +1,13 @@
 //! OffsetCommit: topics by name, or since version 10 by id.
 
+use std::time::Duration;
+
 use corelog_base::{LeaderEpoch, Offset};
-use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{CommitPartition, OffsetCommitParams};
+use corelog_coordinator::{ClientConnection, group_requests};
+use corelog_rt::timeout;
 use corelog_wire::kafka::{
-    OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
+    ErrorCode, OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
@@ -16,6 +19,8 @@ use crate::operation::{TopicRef, non_negative};
 
 /// The first version that identifies topics by id.
 const TOPIC_IDS_VERSION_MIN: i16 = 10;
+/// How long a refused commit waits to see whether its client has closed the connection.
+const CLOSE_WAIT: Duration = Duration::from_millis(20);
 /// The client id with which the mirror of version 0.3.0 commits offsets. A newer mirror must be
 /// able to replace those offsets.
 const MIRROR_CLIENT_ID: &str = "corelog-mirror";
@@ -23,6 +28,57 @@ const MIRROR_CLIENT_ID: &str = "corelog-mirror";
 /// Handles OffsetCommit: stores a group's offsets, and returns one error code per partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
     let request = OffsetCommitRequest::decode(call.version, call.body())?;
+    let (mut filter, mut reply) = commit(call, &request, call.session.connection()).await;
+
+    // A late commit has the close right behind it. Without one, the client has a pool of
+    // connections, and may advance its offsets on any of them.
+    if reply.as_deref().is_ok_and(is_superseded) && Box::pin(stays_open(call)).await {
+        let connection = ClientConnection {
+            has_stayed_open: true,
+            ..call.session.connection()
+        };
+        (filter, reply) = Box::pin(commit(call, &request, connection)).await;
+    }
+
+    // Such a client would retry a lower offset on this connection for ever, so the second refusal
+    // closes it.
+    let is_live = call.session.disconnect().time().is_none();
+    let was_superseded = reply.as_deref().is_ok_and(is_superseded);
+    if was_superseded && is_live && call.session.mark_superseded() {
+        return Ok(Reply::Close);
+    }
+
+    let mut codes = filter.merge_reply(reply).into_iter();
+    let topic_responses = request.topics.iter().map(|topic| {
+        let outcomes = topic.partitions.iter().zip(&mut codes);
+        OffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: outcomes
+                .map(|(partition, error_code)| OffsetCommitResponsePartition {
+                    partition_index: partition.partition_index,
+                    error_code,
+                })
+                .collect(),
+        }
+    });
+
+    Ok(call.reply(&OffsetCommitResponse {
+        topics: topic_responses.collect(),
+        ..Default::default()
+    }))
+}
+
+/// Sends the allowed partitions of a request to the coordinator. Returns the filter with the
+/// refused ones, and the coordinator's reply.
+async fn commit(
+    call: &KafkaCall,
+    request: &OffsetCommitRequest<'_>,
+    connection: ClientConnection,
+) -> (
+    OffsetCommitFilter,
+    Result<Vec<corelog_coordinator::Result<()>>, ErrorCode>,
+) {
     let names_confirmed = match call.version {
         TOPIC_IDS_VERSION_MIN.. => Ok(()),
         _ => confirm_topic_names(&call.context.broker).await,
@@ -53,7 +109,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         ),
         retention_ms: non_negative(request.retention_time_ms),
         topics: topics.collect(),
-        connection: Some(call.session.connection()),
+        connection: Some(connection),
     };
 
     let is_from_mirror = commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID;
@@ -65,34 +121,15 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
         Ok(()) => send_group_request(call, group, group_requests::Commit(commit)).await,
         Err(code) => Err(code),
     };
+    (filter, reply)
+}
 
-    // A client with a pool of connections would retry on this one for ever, so the second refusal
-    // closes it.
-    let is_live = call.session.disconnect().time().is_none();
-    let was_superseded = reply.as_deref().is_ok_and(is_superseded);
-    if was_superseded && is_live && call.session.mark_superseded() {
-        return Ok(Reply::Close);
-    }
-
-    let mut codes = filter.merge_reply(reply).into_iter();
-    let topic_responses = request.topics.iter().map(|topic| {
-        let outcomes = topic.partitions.iter().zip(&mut codes);
-        OffsetCommitResponseTopic {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            partitions: outcomes
-                .map(|(partition, error_code)| OffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code,
-                })
-                .collect(),
-        }
-    });
-
-    Ok(call.reply(&OffsetCommitResponse {
-        topics: topic_responses.collect(),
-        ..Default::default()
-    }))
+/// Returns whether the client is still connected after [`CLOSE_WAIT`].
+async fn stays_open(call: &KafkaCall) -> bool {
+    let rt = call.context.broker.runtime();
+    timeout(rt, CLOSE_WAIT, call.session.disconnect().wait())
+        .await
+        .is_err()
 }
 
 /// Returns the topic's id or name, whichever the request's version uses.

@@ -18,7 +18,7 @@ use corelog_coordinator::shares::{
     AcquireLimitMode, AcquireParams, AcquiredRange, ConnectionId, NextOffsetParams,
     ShareStateReply, ShareStateRequest,
 };
-use corelog_rt::Credit;
+use corelog_rt::{Credit, timeout};
 use corelog_wire::kafka::{
     AcquiredRecords, ErrorCode, Records, ShareFetchPartitionData, ShareFetchRequest,
     ShareFetchResponse, ShareFetchableTopicResponse,
@@ -47,6 +47,9 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 const RESPONSE_RECORDS_MAX: u32 = 2_000;
 /// The longest time that a ShareFetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a large batch that waits for memory holds back the other partitions. Another member can
+/// acquire it meanwhile.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often a waiting request checks for records that other members have released.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of consecutive attempts to acquire records of one partition. An attempt may
@@ -71,7 +74,8 @@ enum AcquireOutcome {
     Records(Vec<Bytes>, Vec<AcquiredRange>),
     /// The group has reached the end of the partition, which is at this offset.
     AtEnd(Offset),
-    /// All available records are locked, or the group has reached its limit of locks.
+    /// All available records are locked, the group has reached its limit of locks, or memory is
+    /// short.
     AllLocked,
 }
 
@@ -81,7 +85,9 @@ enum Coverage {
     /// No memory is free, and the response has other records. The next one begins with another
     /// partition.
     ResponseFull,
-    /// No memory is free for the response's first records, which have this size.
+    /// No memory is spare, so the read must be repeated with the lowered limit.
+    ReadLess,
+    /// No memory is free for the response's first batch, which has this size.
     Missing(u64),
 }
 
@@ -124,25 +130,44 @@ impl AcquireBudget<'_> {
             return Coverage::Covered;
         }
 
-        if let Some(credit) = session.try_reserve(total_bytes) {
-            self.credit = Some(credit);
+        // Unless the read was limited to the covered size, it may consist of small batches.
+        let unused_bytes = self.covered_bytes - self.acquired_bytes;
+        let can_shrink = self.bytes_left > unused_bytes;
+        let credit = if can_shrink {
+            session.try_reserve_spare(total_bytes)
+        } else {
+            session.try_reserve(total_bytes)
+        };
+        if credit.is_some() {
+            self.credit = credit;
             self.covered_bytes = total_bytes;
             return Coverage::Covered;
         }
-        if self.acquired_bytes == 0 {
-            return Coverage::Missing(bytes);
-        }
 
-        self.bytes_left = 0;
-        Coverage::ResponseFull
+        if self.acquired_bytes > 0 {
+            self.bytes_left = 0;
+            Coverage::ResponseFull
+        } else if can_shrink {
+            self.bytes_left = unused_bytes;
+            Coverage::ReadLess
+        } else {
+            Coverage::Missing(bytes)
+        }
     }
 
     /// Waits for the memory of the response's first records, and limits the response to them.
-    async fn wait_for_memory(&mut self, session: &ClientSession, bytes: u64) {
+    /// Returns false if that takes too long.
+    async fn wait_for_memory(&mut self, call: &KafkaCall, bytes: u64) -> bool {
         self.release_memory();
-        self.credit = Some(session.reserve(bytes).await);
+        let rt = call.context.broker.runtime();
+        let Ok(credit) = timeout(rt, MEMORY_WAIT_MAX, call.session.reserve(bytes)).await else {
+            return false;
+        };
+
+        self.credit = Some(credit);
         self.covered_bytes = bytes;
         self.bytes_left = self.bytes_left.min(bytes);
+        true
     }
 
     /// Releases the memory of a response that has no records.
@@ -513,11 +538,14 @@ async fn acquire_from_partition(
         match budget.cover(&call.session, fetched.bytes()) {
             Coverage::Covered => {}
             Coverage::ResponseFull => break,
+            Coverage::ReadLess => continue,
             Coverage::Missing(bytes) => {
                 // Hold and lock no records while waiting, so that other members can have them.
                 drop(fetched);
-                budget.wait_for_memory(&call.session, bytes).await;
-                continue;
+                if budget.wait_for_memory(call, bytes).await {
+                    continue;
+                }
+                break;
             }
         }
 

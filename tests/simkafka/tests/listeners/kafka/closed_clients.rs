@@ -79,15 +79,42 @@ fn an_overtaken_commit_keeps_its_other_partitions_and_its_client_gets_through() 
 
         // A client that retries on the same connection has to open a new one.
         earlier
-            .send(9, &commit_request("g", 1, &member, &[(0, 30)]))
+            .send(9, &commit_request("g", 1, &member, &[(0, 15)]))
             .await;
         assert!(earlier.read_frame().await.is_none());
         let mut newest = node.client(0).await;
         assert_eq!(
-            commit(&mut newest, "g", 1, &member, &[(0, 30)]).await,
+            commit(&mut newest, "g", 1, &member, &[(0, 15)]).await,
             [NONE]
         );
-        assert_eq!(offsets(&mut newest, "g").await, [30, 10]);
+        assert_eq!(offsets(&mut newest, "g").await, [15, 10]);
+    });
+}
+
+#[test]
+fn a_member_advances_on_an_earlier_connection_unless_it_has_closed_that() {
+    check(|node| async move {
+        node.create_topic("t", &[]).await;
+        let mut earlier = node.client(0).await;
+        ready(&mut earlier, "g").await;
+        let member = join_alone(&mut earlier, "g").await;
+        let mut later = node.client(1).await;
+
+        for offset in [10, 20, 30] {
+            for (client, offset) in [(&mut earlier, offset), (&mut later, offset + 5)] {
+                assert_eq!(
+                    commit(client, "g", 1, &member, &[(0, offset)]).await,
+                    [NONE]
+                );
+            }
+        }
+
+        earlier
+            .send(9, &commit_request("g", 1, &member, &[(0, 99)]))
+            .await;
+        earlier.close();
+        node.runtime().sleep(SECOND).await;
+        assert_eq!(offsets(&mut later, "g").await, [35, -1]);
     });
 }
 

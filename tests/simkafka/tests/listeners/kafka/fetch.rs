@@ -496,3 +496,39 @@ fn damage_that_a_read_finds_is_refused_and_the_rest_goes_on() {
         assert_eq!(written, (NONE, 81));
     });
 }
+
+#[test]
+fn a_large_batch_without_memory_holds_other_partitions_back_only_briefly() {
+    check(|node| async move {
+        let id = node.create_topic("t", &[]).await;
+        let mut writer = node.client(0).await;
+        writer
+            .produce("t", 1, &batch(&[&"x".repeat(900_000)]))
+            .await;
+        let [.., responses] = node.kafka_listener(0).pools();
+        let all_memory = responses.try_take(responses.total()).unwrap();
+
+        // Each fetch that gives up doubles the next one's wait, so that the batch gets its turn.
+        let rt = node.runtime();
+        let mut reader = node.client(0).await;
+        for (offset, wait_ms) in [(0, 100), (1, 200), (2, 400)] {
+            let poll = request("t", id, vec![partition(1, 0), partition(0, offset)]);
+            let started_at = rt.now();
+            reader.send(13, &poll).await;
+            writer.produce("t", 0, &batch(&["small"])).await;
+
+            let body = reader.read_response::<FetchRequest>(13).await;
+            let waited_ms = rt.now().since(started_at).as_millis();
+            assert!((wait_ms..wait_ms + 100).contains(&waited_ms), "{waited_ms}");
+            let rows = told(&FetchResponse::decode(13, &body).unwrap());
+            assert_eq!([&rows[0].3[..], &rows[1].3[..]], [&[], &[offset][..]]);
+        }
+
+        // Without other records, the fetch keeps its place.
+        let poll = request("t", id, vec![partition(1, 0), partition(0, 3)]);
+        reader.send(13, &poll).await;
+        rt.sleep(5 * SECOND).await;
+        drop(all_memory);
+        assert!(reader.read_response::<FetchRequest>(13).await.len() > 900_000);
+    });
+}

@@ -397,3 +397,27 @@ fn a_large_share_fetch_holds_no_memory_that_others_need_while_it_waits() {
         assert!(node.runtime().now().since(began) >= Duration::from_secs(5));
     });
 }
+
+#[test]
+fn a_share_fetch_gets_less_while_memory_is_short_and_waits_only_for_a_large_batch() {
+    check(|node| async move {
+        let none = ErrorCode::NONE;
+        let topic = node.create_topic("t", &[]).await;
+        let mut client = node.client(0).await;
+        let epoch = begin(&mut client, topic).await;
+        for bytes in [30_000, 30_000, 500_000] {
+            client.produce("t", 0, &batch(&[&"x".repeat(bytes)])).await;
+        }
+
+        let [.., responses] = node.kafka_listener(0).pools();
+        let all_memory = responses.try_take(responses.total()).unwrap();
+        let small = fetch(&mut client, "m", topic, epoch).await;
+        assert_eq!(small, Ok((none, vec![(0, 1, 1)])));
+        let nothing = fetch(&mut client, "m", topic, epoch + 1).await;
+        assert_eq!(nothing, Ok((none, Vec::new())));
+
+        drop(all_memory);
+        let large = fetch(&mut client, "m", topic, epoch + 2).await;
+        assert_eq!(large, Ok((none, vec![(2, 2, 1)])));
+    });
+}
