@@ -90,6 +90,53 @@ fn a_scan_ends_although_topics_change_before_each_slice() {
 }
 
 #[test]
+fn offsets_do_not_expire_while_a_pattern_may_still_match_their_topic() {
+    let mut harness = GroupHarness::new();
+    harness.settings.groups.offsets_retention = Duration::from_secs(60);
+    add_topics(&mut harness, 0..20_000);
+    let mut request = commit("g", non_member(), "t19999", 7);
+    request.topics[0].id = harness.topics.0["t19999"].0;
+    harness.call(GroupRequest::Commit(request)).unwrap();
+
+    // The scan for expired offsets is due, but the member joins before the tick.
+    harness.now = harness.now + Duration::from_secs(600);
+    let mut a = TestConsumer::new("a");
+    assert_eq!(beat(&mut harness, &mut a, "t19999"), 0);
+    harness.advance_ms(10);
+
+    assert_eq!(beat(&mut harness, &mut a, "t19999"), 1);
+    assert!(harness.committed_offset("g", "t19999").is_some());
+}
+
+#[test]
+fn a_scan_follows_members_and_topics_that_change_between_its_slices() {
+    let mut harness = GroupHarness::new();
+    add_topics(&mut harness, 0..20_000);
+    let mut a = TestConsumer::new("a");
+    let mut b = TestConsumer::new("b");
+
+    // The first slice has passed both of these topics.
+    assert_eq!(beat(&mut harness, &mut a, ".*000"), 0);
+    harness.topics.0.remove("t00000");
+    let created = (TopicId([9; 16]), 5);
+    harness.topics.0.insert("a000".to_owned(), created);
+    harness.deliver(CoordinatorEvent::TopicsChanged);
+    assert_eq!(beat(&mut harness, &mut b, ".*001"), 0);
+
+    harness.advance_ms(10);
+    assert_eq!(beat(&mut harness, &mut a, ".*000"), 19 + 5);
+    assert_eq!(beat(&mut harness, &mut b, ".*001"), 20);
+
+    // A member that leaves takes its unfinished scan along, so the others get a new target.
+    beat(&mut harness, &mut b, ".*002");
+    b.epoch = -1;
+    b.heartbeat(&mut harness).unwrap();
+    let epoch_before = a.epoch;
+    assert_eq!(beat(&mut harness, &mut a, ".*000"), 19 + 5);
+    assert!(a.epoch > epoch_before);
+}
+
+#[test]
 fn the_assignments_of_a_large_group_are_pushed_in_several_steps() {
     let mut harness = GroupHarness::new();
     let mut clients: Vec<_> = (0..250)

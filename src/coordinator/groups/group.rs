@@ -56,6 +56,7 @@ impl GroupMembers {
                 }
                 _ => None,
             },
+            GroupMembers::Consumer(consumer) if consumer.has_unresolved_pattern() => None,
             GroupMembers::Consumer(consumer) => {
                 let names = consumer.subscribed_topics().into_iter();
                 Some(names.map(String::as_str).collect_tree())

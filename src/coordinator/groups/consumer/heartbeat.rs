@@ -123,7 +123,7 @@ impl ConsumerGroup {
     pub(in super::super) fn check_admission(
         &self,
         request: &ConsumerHeartbeat,
-        cx: &GroupContext<'_>,
+        cx: &mut GroupContext<'_>,
     ) -> Result<()> {
         self.common
             .validate_sender(&request.sender(), cx, || request.owned_partitions())?;
@@ -135,7 +135,8 @@ impl ConsumerGroup {
             && !pattern.is_empty()
             && !self.resolved_patterns.contains_key(pattern)
         {
-            NameMatcher::new(pattern, Alphabet::Ascii)?;
+            // The scan compiles the pattern again, so after a long one it waits for the next step.
+            cx.work += NameMatcher::new(pattern, Alphabet::Ascii)?.take_work();
         }
 
         Ok(())

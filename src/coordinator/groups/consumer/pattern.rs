@@ -161,7 +161,7 @@ impl ConsumerGroup {
     }
 
     /// Returns whether a member has a pattern whose first scan has not ended.
-    pub(super) fn has_unresolved_pattern(&self) -> bool {
+    pub(in super::super) fn has_unresolved_pattern(&self) -> bool {
         let PendingPatterns { current, queue } = &self.pending_patterns;
         let mut pending = current.iter().map(|scan| &scan.pattern).chain(queue);
         pending.any(|pattern| !self.resolved_patterns.contains_key(pattern))
