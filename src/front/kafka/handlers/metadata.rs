@@ -282,7 +282,11 @@ async fn build_response(
         }
         entry
     });
-    let topics = topics.await;
+    let mut topics = topics.await;
+    if requested_topics(request, call.version).is_none() {
+        // Clients would list a topic that was deleted since its lookup, despite its error.
+        topics.retain(|topic| topic.error_code == ErrorCode::NONE);
+    }
 
     let cluster_operations =
         authorized_operations::for_cluster(call, request.include_cluster_authorized_operations);
