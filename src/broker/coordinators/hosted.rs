@@ -164,17 +164,9 @@ impl HostedCoordinator {
         self.pending_requests.into_values()
     }
 
-    /// Records a metadata change, to be delivered to the coordinator at the next tick.
-    pub(super) fn note_metadata_change(&mut self, change: &MetadataChange) {
-        // Assignments depend on topic names and partition counts, not on replica placement.
-        self.metadata_changes.topics_changed |= matches!(
-            change,
-            MetadataChange::Everything
-                | MetadataChange::TopicCreated { .. }
-                | MetadataChange::PartitionsAdded { .. }
-                | MetadataChange::PartitionRecovered { .. }
-                | MetadataChange::TopicDeleted { .. }
-        );
+    /// Records a change of the topics, to be delivered to the coordinator at the next tick.
+    pub(super) fn note_topic_change(&mut self, change: &MetadataChange) {
+        self.metadata_changes.topics_changed = true;
 
         if let MetadataChange::TopicDeleted { topic, .. } = change {
             self.metadata_changes.topics_deleted.push(*topic);

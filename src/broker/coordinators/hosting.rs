@@ -127,8 +127,21 @@ impl Coordinators {
 
     /// Records a metadata change for every coordinator, to be delivered at its next tick.
     pub(crate) fn note_metadata_change(&mut self, change: &MetadataChange) {
+        // Assignments depend on topic names and partition counts, not on replica placement.
+        let changes_topics = matches!(
+            change,
+            MetadataChange::Everything
+                | MetadataChange::TopicCreated { .. }
+                | MetadataChange::PartitionsAdded { .. }
+                | MetadataChange::PartitionRecovered { .. }
+                | MetadataChange::TopicDeleted { .. }
+        );
+        if !changes_topics {
+            return;
+        }
+
         for hosted in self.hosted.values_mut() {
-            hosted.note_metadata_change(change);
+            hosted.note_topic_change(change);
         }
     }
 

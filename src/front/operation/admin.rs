@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::TypedRequest;
+use corelog_broker::sample::YieldCounter;
 use corelog_broker::{AdminRequest, Error, Outcomes, admin_requests};
 use corelog_cluster::{Error as PlanError, ErrorKind, TopicSpec, check_topic_name};
 use corelog_wire::kafka::ErrorCode;
@@ -36,6 +37,11 @@ pub async fn change_metadata<T, R: TypedRequest<AdminRequest, Reply = Outcomes<T
     let request = request.into_enum();
     let broker = authorizer.broker;
     let descriptions = broker.image(|image| change_log::describe_request(image, &request));
+    // If the controller is on this core, it plans all parts in the step that sends them.
+    YieldCounter::default()
+        .step(broker.runtime(), part_count)
+        .await;
+
     let change_log = PendingChangeLog::new(authorizer, descriptions);
 
     let outcomes = match authorizer.forward_to_controller(request, timeout).await {
