@@ -85,6 +85,15 @@ def fetch(session: int, epoch: int, names: list[str]) -> bytes:
     return frame(1, 7, limits + i32(session) + i32(epoch) + array(topics) + array([]))
 
 
+def waiting_fetch(session: int, epoch: int, ids: list[bytes]) -> bytes:
+    """Names topics by id and waits for 10 ms, so that the broker may skip unchanged partitions."""
+    partition = i32(0) + i32(-1) + i64(0) + i32(-1) + i64(0) + i32(1 << 20) + NO_TAGS
+    topics = [topic + compact_array([partition]) + NO_TAGS for topic in ids]
+    limits = i32(-1) + i32(10) + i32(1) + i32(50 << 20) + i8(0)
+    lists = compact_array(topics) + compact_array([])
+    return frame(1, 13, NO_TAGS + limits + i32(session) + i32(epoch) + lists + compact_string("") + NO_TAGS)
+
+
 def share_fetch(epoch: int, ids: list[bytes]) -> bytes:
     topics = [topic + compact_array([i32(0) + compact_array([]) + NO_TAGS]) + NO_TAGS for topic in ids]
     member = compact_string("shared") + compact_string("A" * 21 + "Q") + i32(epoch)
@@ -196,7 +205,13 @@ def measure_sessions(node: Node, ids: list[bytes]) -> None:
     node.measure("fetch in that session", fetch(session, 1, []))
     node.measure("close that session", fetch(session, -1, []))
 
-    node.measure("open a share session, 1,000 partitions", share_fetch(0, ids))
+    opened = node.measure("open a fetch session by topic ids", waiting_fetch(0, 0, ids), 400_000)
+    session = int.from_bytes(opened[7:11], "big", signed=True)
+    node.call(waiting_fetch(session, 1, []))
+    node.measure("fetch in that session, with a wait", waiting_fetch(session, 2, []))
+    node.call(waiting_fetch(session, -1, []))
+
+    node.measure("open a share session, 1,000 partitions", share_fetch(0, ids[:1_000]))
     node.measure("fetch in that share session", share_fetch(1, []))
     node.measure("close that share session", share_fetch(-1, []))
 
@@ -211,7 +226,7 @@ def topic_ids(node: Node, names: list[str]) -> list[bytes]:
 def run(node: Node) -> None:
     for first in range(0, len(TOPICS), 1_000):
         node.call(create_topics(TOPICS[first:first + 1_000], 1))
-    ids = topic_ids(node, TOPICS[:1_000])
+    ids = topic_ids(node, TOPICS)
 
     for _ in range(ROUNDS):
         measure_metadata(node)

@@ -73,8 +73,8 @@ pub use core::{
 pub use error::{Error, MirrorRefusal, Result};
 pub use fetch::{RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX};
 pub use handle::{
-    Broker, BrokerStats, Fetcher, LEADER_WAIT_MAX, ReplicaOffsets, SubmittedMirror,
-    SubmittedProduce,
+    Broker, BrokerStats, FETCH_SLICE_PARTITIONS, Fetcher, LEADER_WAIT_MAX, ReplicaOffsets,
+    SubmittedMirror, SubmittedProduce, yield_if_wide,
 };
 pub use health::{HealthVerdict, StopObstacle, StopVerdict};
 pub use repair::leaderless::LeaderlessPartition;

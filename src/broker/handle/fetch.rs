@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, TypedRequest};
-use corelog_rt::{Credit, Notify, Shared};
+use corelog_rt::{Credit, Notify, Runtime, Shared};
 use futures_lite::future::or;
 
 use crate::api::items::SmallList;
@@ -41,6 +41,10 @@ use crate::step::shard_requests;
 use crate::step::watch::{WatchChange, WatchId, WatchRequest};
 use crate::{Broker, Error, Outcomes, Result};
 
+/// The most partitions that a loop of a fetch handles before other tasks run. That takes about
+/// 1 ms. A fetch with more partitions is *wide*.
+pub const FETCH_SLICE_PARTITIONS: usize = 1_000;
+
 /// The memory that one partition of a fetcher takes on both cores: its cursor, its entries in the
 /// lists of the set, and its watch.
 const WATCHED_PARTITION_BYTES: u64 = 384;
@@ -49,6 +53,15 @@ const WATCHED_PARTITION_BYTES: u64 = 384;
 const MEMORY_WAIT_MIN: Duration = Duration::from_millis(100);
 /// The longest such wait, after many fetches have given up. Clients time out after 30 s.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Lets other tasks run if a fetch is wide. Call it after each slice of a loop over the partitions,
+/// and between two passes that are not divided.
+#[inline]
+pub async fn yield_if_wide(rt: &Runtime, partition_count: usize) {
+    if partition_count > FETCH_SLICE_PARTITIONS {
+        rt.yield_now().await;
+    }
+}
 
 impl Broker {
     /// Returns a fetcher without partitions.
@@ -367,12 +380,17 @@ impl Fetcher {
         let mut bytes = 0;
         for round in 0.. {
             let limits = allowance.limits();
-            let reads =
+            let mut reads =
                 self.with_cursors(|cursors| cursors.plan_round(due, limits, round, watch_bytes));
             if reads.is_empty() {
                 break;
             }
-            self.read_from_cores(options, reads).await;
+
+            let read_count = reads.len();
+            for slice in reads.chunks_mut(FETCH_SLICE_PARTITIONS) {
+                yield_if_wide(&self.core.rt, read_count).await;
+                self.read_from_cores(options, slice).await;
+            }
 
             // The replies may show that there is more than was expected.
             bytes = self.with_cursors(|cursors| {
@@ -389,7 +407,7 @@ impl Fetcher {
 
     /// Sends one request to each core that owns partitions of `reads`, and stores the outcomes. All
     /// requests are sent before the first reply is awaited.
-    async fn read_from_cores(&self, options: FetchOptions, mut reads: SmallList<PlannedRead>) {
+    async fn read_from_cores(&self, options: FetchOptions, reads: &mut [PlannedRead]) {
         let owner_of = |read: &PlannedRead| self.core.owner(read.item.group);
         reads.sort_by_key(|read| owner_of(read).0);
 

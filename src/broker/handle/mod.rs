@@ -23,7 +23,7 @@ mod transactions;
 
 pub use broker::{Broker, BrokerStats};
 pub use elections::LEADER_WAIT_MAX;
-pub use fetch::Fetcher;
+pub use fetch::{FETCH_SLICE_PARTITIONS, Fetcher, yield_if_wide};
 pub use mirror::SubmittedMirror;
 pub use produce::SubmittedProduce;
 pub use replica_offsets::ReplicaOffsets;

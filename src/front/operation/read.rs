@@ -8,13 +8,14 @@
 //! | this module | [`FullFetch`] | ACLs, limits on size and time, elections, metrics |
 //! | the broker | [`Fetcher`] | the reads on the partitions' cores, their watches, and the wait |
 //!
-//! Only the fetcher waits for records. This layer repeats a fetch in three cases: the ACLs have
-//! changed during it, its only records are still in the bucket, or a partition had no leader.
+//! Only the fetcher waits for records. This layer repeats a fetch in two cases: its only records
+//! are still in the bucket, or a partition had no leader.
 
 use std::time::Duration;
 
 use corelog_broker::{
-    Broker, Error, FetchOptions, FetchPart, FetchRequest, FetchedPartition, Fetcher, Outcomes,
+    Broker, Error, FETCH_SLICE_PARTITIONS, FetchOptions, FetchPart, FetchRequest, FetchedPartition,
+    Fetcher, Outcomes, yield_if_wide,
 };
 use corelog_rt::Credit;
 use futures_lite::future::or;
@@ -43,23 +44,30 @@ pub(crate) struct FullFetch {
     /// already refused.
     pub(crate) parts: Vec<Result<FetchPart, Error>>,
     pub(crate) options: FetchOptions,
+    /// The revision of the ACLs at which the last authorization of `parts` began, if there was one.
+    pub(crate) acl_revision: Option<u64>,
 }
 
-/// The error of a fetch during which the ACLs have changed. Its outcomes must be discarded.
-pub(crate) struct AclsChanged;
+/// The error of a fetch during which the ACLs have changed. Its outcomes must be authorized again
+/// or discarded.
+pub(crate) struct AclsChanged {
+    /// The memory reservation for the records that were read.
+    credit: Option<Credit>,
+}
 
-/// Runs one fetch for a client, and returns the memory reservation for its records.
+/// Runs one fetch for a client, and returns the memory reservation for its records. `revision` is
+/// that of the ACLs before the caller authorized the first partition.
 ///
 /// # Errors
-/// If the ACLs have changed meanwhile, which also ends the wait. The caller must authorize again.
+/// If the ACLs have changed since, which also ends the wait.
 pub(crate) async fn fetch_under_acls(
     fetcher: &mut Fetcher,
     mut options: FetchOptions,
     authorizer: &Authorizer<'_>,
+    revision: Option<u64>,
     interrupted: impl Future<Output = ()>,
 ) -> Result<Option<Credit>, AclsChanged> {
     options.soft_bytes_max = options.soft_bytes_max.min(RESPONSE_BYTES_MAX);
-    let revision = authorizer.acl_revision();
 
     // A short wait ends by itself, and needs no second timer.
     let polled_revision = if options.wait_max > ACL_POLL_INTERVAL {
@@ -73,7 +81,7 @@ pub(crate) async fn fetch_under_acls(
         .fetch(options, Some(authorizer.session), interrupted)
         .await;
     if authorizer.acl_revision() != revision {
-        return Err(AclsChanged);
+        return Err(AclsChanged { credit });
     }
     Ok(credit)
 }
@@ -101,28 +109,40 @@ impl FetchResults {
 }
 
 impl FullFetch {
-    /// Reads the partitions whose topics the client may read, and refuses the others. The future of
-    /// `interrupted` ends a wait early.
-    pub(crate) async fn run<F: Future<Output = ()>>(
+    /// Reads the partitions whose topics the client may read, and refuses the others. A wait ends
+    /// early once `interrupted` completes.
+    pub(crate) async fn run(
         &mut self,
         fetcher: &mut Fetcher,
         authorizer: &Authorizer<'_>,
-        interrupted: impl Fn() -> F,
+        interrupted: impl Future<Output = ()>,
     ) -> FetchResults {
-        loop {
-            self.authorize_parts(authorizer);
-            fetcher.assign(self.parts.iter().cloned());
+        let rt = authorizer.broker.runtime();
+        self.authorize_parts(authorizer).await;
+        fetcher.assign(self.parts.iter().cloned());
+        yield_if_wide(rt, self.parts.len()).await;
 
-            let fetched = fetch_under_acls(fetcher, self.options, authorizer, interrupted()).await;
-            let outcomes = fetcher.take_all();
-            if let Ok(credit) = fetched {
-                count_delivered(authorizer.broker, &self.parts, &outcomes);
-                return FetchResults { outcomes, credit };
+        let revision = self.acl_revision;
+        let fetched =
+            fetch_under_acls(fetcher, self.options, authorizer, revision, interrupted).await;
+        let mut outcomes = fetcher.take_all();
+        let credit = match fetched {
+            Ok(credit) => credit,
+            // A check after the read suffices. Reading again could go on for as long as the ACLs
+            // keep changing.
+            Err(AclsChanged { credit }) => {
+                self.authorize_parts(authorizer).await;
+                for (part, outcome) in self.parts.iter().zip(&mut outcomes) {
+                    if let Err(refusal) = part {
+                        *outcome = Err(refusal.clone());
+                    }
+                }
+                credit
             }
+        };
 
-            // The ACLs have changed. Authorize and read again, without another wait.
-            self.options.wait_max = Duration::ZERO;
-        }
+        count_delivered(authorizer.broker, &self.parts, &outcomes);
+        FetchResults { outcomes, credit }
     }
 
     /// Repeats an immediate fetch that [was empty](FetchResults::is_empty_during_download) during a
@@ -138,7 +158,7 @@ impl FullFetch {
     ) -> FetchResults {
         self.options.wait_max = DOWNLOAD_WAIT_MAX.min(wait_limit.wait_max);
         self.options.bytes_min = 1;
-        let mut results = self.run(fetcher, authorizer, std::future::pending).await;
+        let mut results = self.run(fetcher, authorizer, std::future::pending()).await;
 
         if results.is_empty_during_download() {
             for outcome in &mut results.outcomes {
@@ -200,26 +220,38 @@ impl FullFetch {
         .await;
     }
 
-    /// Replaces each part whose topic the client may not read with an error.
-    fn authorize_parts(&mut self, authorizer: &Authorizer<'_>) {
-        if !authorizer.access.is_enforced() {
+    /// Replaces each part whose topic the client may not read with an error, unless the parts were
+    /// authorized under the current ACLs.
+    async fn authorize_parts(&mut self, authorizer: &Authorizer<'_>) {
+        let revision = authorizer.acl_revision();
+        if revision == self.acl_revision {
             return;
         }
+        self.acl_revision = revision;
 
-        // Consecutive partitions of one topic need only one check.
-        let mut last_allowed = None;
-        for part in &mut self.parts {
-            let Ok(FetchPart { key, .. }) = *part else {
-                continue;
-            };
-            if last_allowed == Some(key.topic) {
-                continue;
-            }
+        let part_count = self.parts.len();
+        for slice in self.parts.chunks_mut(FETCH_SLICE_PARTITIONS) {
+            authorize_slice(slice, authorizer);
+            yield_if_wide(authorizer.broker.runtime(), part_count).await;
+        }
+    }
+}
 
-            match authorizer.authorize_topic_id(key.topic) {
-                Ok(()) => last_allowed = Some(key.topic),
-                Err(denied) => *part = Err(denied.into_topic_error()),
-            }
+/// Replaces each part whose topic the client may not read with an error.
+fn authorize_slice(parts: &mut [Result<FetchPart, Error>], authorizer: &Authorizer<'_>) {
+    // Consecutive partitions of one topic need only one check.
+    let mut last_allowed = None;
+    for part in parts {
+        let Ok(FetchPart { key, .. }) = *part else {
+            continue;
+        };
+        if last_allowed == Some(key.topic) {
+            continue;
+        }
+
+        match authorizer.authorize_topic_id(key.topic) {
+            Ok(()) => last_allowed = Some(key.topic),
+            Err(denied) => *part = Err(denied.into_topic_error()),
         }
     }
 }

@@ -4,6 +4,10 @@
 //! This is the top of a fetch's three layers. It adds what only Kafka's protocol has: fetch
 //! sessions, redirects to the nearest replica, and the response. `operation/read.rs` adds what both
 //! protocols need, and the broker's `Fetcher` reads the partitions and waits for records.
+//!
+//! A wide fetch lets other tasks run between slices of its partitions. Meanwhile another connection
+//! may change or close the session, as it may during a wait. So a fetch works on its own list of
+//! partitions, and looks up its session again for each result.
 
 use std::iter::repeat;
 use std::time::Duration;
@@ -11,7 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_base::{LeaderEpoch, Monotonic, NodeId, Offset, PartitionIndex, Principal, TopicId};
 use corelog_broker::{
-    Error, FetchOptions, FetchPart, FetchSource, FetchedPartition, Isolation, PartitionKey,
+    Error, FETCH_SLICE_PARTITIONS, FetchOptions, FetchPart, FetchSource, FetchedPartition,
+    Isolation, PartitionKey, yield_if_wide,
 };
 use corelog_record::{Codec, iter_batches};
 use corelog_wire::kafka::{
@@ -67,6 +72,8 @@ async fn handle(call: &KafkaCall, wait_limit: WaitLimit) -> Result<Reply, Malfor
         None
     };
     let session_request = to_session_request(&request, call.version, owner);
+    yield_if_wide(rt, session_request.partitions.len()).await;
+
     let plan = context
         .fetch_sessions
         .with(|sessions| sessions.plan_fetch(session_request, now, rt.random()));
@@ -127,18 +134,28 @@ impl KafkaFetch<'_> {
         let call = self.call;
         let broker = &call.context.broker;
         let authorizer = call.authorizer();
+        let revision = authorizer.acl_revision();
+        // No task has run since the plan. Otherwise another connection could have removed a topic
+        // from the session, which this fetcher would then read unchecked.
         let sessions = &call.context.fetch_sessions;
-        for topic in sessions.with(|sessions| sessions.topic_ids(position.id))? {
-            let exists = broker.image(|image| image.topic(topic).is_some());
-            if !exists || authorizer.authorize_topic_id(topic).is_err() {
-                return None;
+        let topics = sessions.with(|sessions| sessions.topic_ids(position.id))?;
+        for slice in topics.chunks(FETCH_SLICE_PARTITIONS) {
+            yield_if_wide(broker.runtime(), topics.len()).await;
+            for topic in slice {
+                let exists = broker.image(|image| image.topic(*topic).is_some());
+                if !exists || authorizer.authorize_topic_id(*topic).is_err() {
+                    return None;
+                }
             }
         }
 
         let fetcher = &mut self.kept.fetcher;
-        for (key, params) in &self.plan.partitions {
-            let part = resolve_partition(&call.context, key, params).ok()?;
-            fetcher.update(part).ok()?;
+        for slice in self.plan.partitions.chunks(FETCH_SLICE_PARTITIONS) {
+            for (key, params) in slice {
+                let part = resolve_partition(&call.context, key, params).ok()?;
+                fetcher.update(part).ok()?;
+            }
+            yield_if_wide(broker.runtime(), self.plan.partitions.len()).await;
         }
         let forgotten = self
             .plan
@@ -148,7 +165,7 @@ impl KafkaFetch<'_> {
         fetcher.remove(forgotten).ok()?;
 
         let urgent = call.session.urgent_requests().wait_for_any();
-        let fetched = fetch_under_acls(fetcher, self.options, &authorizer, urgent).await;
+        let fetched = fetch_under_acls(fetcher, self.options, &authorizer, revision, urgent).await;
         let (parts, outcomes) = fetcher.take_changed();
         let Ok(credit) = fetched else {
             // The ACLs have changed. The full fetch authorizes again, without another wait.
@@ -163,7 +180,8 @@ impl KafkaFetch<'_> {
         self.plan.partitions = parts.iter().map(to_session_partition).collect();
         let parts: Vec<_> = parts.into_iter().map(Ok).collect();
         count_delivered(broker, &parts, &outcomes);
-        Some(self.respond(&parts, FetchResults { outcomes, credit }, Vec::new()))
+        let results = FetchResults { outcomes, credit };
+        Some(self.respond(&parts, results, Vec::new()).await)
     }
 
     /// Serves the request from the list of all its partitions, or of all in its session.
@@ -176,9 +194,12 @@ impl KafkaFetch<'_> {
             return session_error_reply(call, error);
         }
 
+        let authorizer = call.authorizer();
+        let acl_revision = authorizer.acl_revision();
         let mut full_fetch = FullFetch {
-            parts: authorize_partitions(call, self.request, &mut self.plan),
+            parts: authorize_partitions(call, self.request, &mut self.plan).await,
             options: self.options,
+            acl_revision,
         };
         let mut redirects = find_redirects(broker, self.request.rack_id, &full_fetch.parts);
         let was_redirected = redirects.iter().any(Option::is_some);
@@ -187,10 +208,9 @@ impl KafkaFetch<'_> {
             full_fetch.options.wait_max = Duration::ZERO;
         }
 
-        let authorizer = call.authorizer();
         let fetcher = &mut self.kept.fetcher;
         let urgent = || call.session.urgent_requests().wait_for_any();
-        let mut results = full_fetch.run(fetcher, &authorizer, urgent).await;
+        let mut results = full_fetch.run(fetcher, &authorizer, urgent()).await;
         if !self.request.rack_id.is_empty() {
             keep_tiered_reads_at_leader(
                 broker,
@@ -213,7 +233,7 @@ impl KafkaFetch<'_> {
                 Box::pin(full_fetch.wait_for_downloads(fetcher, &authorizer, &self.wait_limit))
                     .await
             } else {
-                Box::pin(full_fetch.run(fetcher, &authorizer, urgent)).await
+                Box::pin(full_fetch.run(fetcher, &authorizer, urgent())).await
             };
         }
 
@@ -223,7 +243,7 @@ impl KafkaFetch<'_> {
             .retry_leaderless(broker, &mut results.outcomes, time_left)
             .await;
 
-        let reply = self.respond(&full_fetch.parts, results, redirects);
+        let reply = self.respond(&full_fetch.parts, results, redirects).await;
         if has_failed {
             self.kept.session = None;
         }
@@ -242,7 +262,7 @@ impl KafkaFetch<'_> {
 
     /// Builds the response for the plan's partitions, and records that the fetcher has served it.
     /// `redirects` is empty if the consumer names no rack.
-    fn respond(
+    async fn respond(
         &mut self,
         parts: &[Result<FetchPart, Error>],
         results: FetchResults,
@@ -259,7 +279,7 @@ impl KafkaFetch<'_> {
             PartitionFetchResult::new(&self.call.context, part, outcome, redirect)
         });
         let isolation = self.options.isolation;
-        let reply = build_response(self.call, &self.plan, partitions.collect(), isolation);
+        let reply = build_response(self.call, &self.plan, partitions.collect(), isolation).await;
 
         match results.credit {
             Some(credit) => reply.holding(credit),
@@ -431,7 +451,7 @@ fn to_fetch_params(partition: &kafka::FetchPartition) -> PartitionFetchParams {
 /// Every request checks all partitions of its session, so a session can't outlive an ACL. A client
 /// that claims to be a replica is served like any other, but also needs ClusterAction. So does
 /// reverse mirroring.
-fn authorize_partitions(
+async fn authorize_partitions(
     call: &KafkaCall,
     request: &kafka::FetchRequest<'_>,
     plan: &mut FetchSessionPlan,
@@ -441,17 +461,19 @@ fn authorize_partitions(
     let parts = if is_replica && authorizer.authorize_cluster().is_err() {
         vec![Err(Error::TopicForbidden); plan.partitions.len()]
     } else {
-        plan.partitions
-            .iter()
-            .map(|(key, params)| {
+        let mut parts = Vec::with_capacity(plan.partitions.len());
+        for slice in plan.partitions.chunks(FETCH_SLICE_PARTITIONS) {
+            yield_if_wide(call.context.broker.runtime(), plan.partitions.len()).await;
+            parts.extend(slice.iter().map(|(key, params)| {
                 let allowed = match &key.topic {
                     SessionTopic::Id(id) => authorizer.authorize_topic_id(*id),
                     SessionTopic::Name(name) => authorizer.authorize_topic(name),
                 };
                 allowed.map_err(AccessDenied::into_topic_error)?;
                 resolve_partition(&call.context, key, params)
-            })
-            .collect()
+            }));
+        }
+        parts
     };
 
     let is_any_refused = || {
@@ -510,14 +532,19 @@ fn to_session_partition(part: &FetchPart) -> (SessionPartitionKey, PartitionFetc
 
 /// Builds the Fetch response, and records the reported offsets in the session. An incremental
 /// response omits unchanged partitions.
-fn build_response(
+async fn build_response(
     call: &KafkaCall,
     plan: &FetchSessionPlan,
     results: Vec<PartitionFetchResult>,
     isolation: Isolation,
 ) -> Reply {
+    let rt = call.context.broker.runtime();
     let mut topics: Vec<(&SessionTopic, Vec<PartitionData<'_>>)> = Vec::new();
-    for ((key, _), result) in plan.partitions.iter().zip(&results) {
+    for (index, ((key, _), result)) in plan.partitions.iter().zip(&results).enumerate() {
+        if index % FETCH_SLICE_PARTITIONS == 0 {
+            yield_if_wide(rt, results.len()).await;
+        }
+
         let outcome = &result.outcome;
         let preferred = result.preferred_replica;
         let is_included = call.context.fetch_sessions.with(|sessions| {
@@ -550,6 +577,7 @@ fn build_response(
         }
     }
 
+    yield_if_wide(rt, results.len()).await;
     let leaders = results
         .iter()
         .filter_map(|result| non_negative(result.current_leader.leader_id))
@@ -620,6 +648,11 @@ fn build_partition_data<'a>(
             } else {
                 fetched.batches.clone().into()
             },
+            ..empty
+        },
+        // The topic was deleted after its name was resolved. These versions know no topic ids.
+        Err(Error::UnknownTopicId) if version < TOPIC_IDS_VERSION_MIN => PartitionData {
+            error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             ..empty
         },
         Err(error) => PartitionData {

@@ -49,6 +49,7 @@ pub(in super::super) async fn handle_v1(call: &mut NativeCall) -> Result<Reply, 
             bytes_max: u64::from(request.bytes_max.to_native()),
             soft_bytes_max: call.session.account().fetch_bytes_max(),
         },
+        acl_revision: None,
     };
     let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, wait_limit).await;
 
@@ -87,6 +88,7 @@ pub(in super::super) async fn handle_v2(call: &mut NativeCall) -> Result<Reply, 
             bytes_max: u64::from(request.bytes_max.to_native()),
             soft_bytes_max: call.session.account().fetch_bytes_max(),
         },
+        acl_revision: None,
     };
     let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, wait_limit).await;
 
@@ -114,7 +116,7 @@ async fn run_fetch(
     let authorizer = call.authorizer();
     let mut kept = call.session.fetcher().take(broker);
     let mut results = full_fetch
-        .run(&mut kept.fetcher, &authorizer, pending)
+        .run(&mut kept.fetcher, &authorizer, pending())
         .await;
     if is_immediate && results.is_empty_during_download() {
         drop(results);

@@ -331,6 +331,7 @@ impl SubscriptionStream {
                 bytes_max: bytes_max.max(1),
                 soft_bytes_max: quota_bytes.max(1),
             },
+            acl_revision: None,
         };
         let Some(FetchResults { outcomes, credit }) = self.fetch(&full_fetch).await else {
             return SubscriptionEvent::Keepalive;
@@ -358,6 +359,7 @@ impl SubscriptionStream {
             &mut kept.fetcher,
             full_fetch.options,
             &authorizer,
+            authorizer.acl_revision(),
             pending(),
         )
         .await;

@@ -17,6 +17,7 @@ mod fetch;
 mod fetch_limits;
 mod fetch_wait;
 mod fetch_watches;
+mod fetch_wide;
 mod full_disk;
 mod groups;
 mod lent_checks;
