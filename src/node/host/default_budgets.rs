@@ -112,6 +112,11 @@ impl DefaultBudgets {
         self.sizes(0, self.request_memory_bytes_min()).sum()
     }
 
+    /// Returns the most that [`DefaultBudgets::shrink_to`] can save without limiting requests.
+    pub(super) fn unnoticed_savings_bytes(&self) -> u64 {
+        self.total_bytes() - self.sizes(0, self.request_memory_bytes_needed).sum::<u64>()
+    }
+
     /// Stores budgets in `settings` whose sum is at most `total_bytes_max`, or else the smallest
     /// ones. Returns the settings that it has changed.
     ///

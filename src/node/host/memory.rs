@@ -87,7 +87,9 @@ impl ProcessLimits {
     /// the kernel. Returns what it has changed, and the bytes that are left.
     ///
     /// The reserve is a quarter of the memory, up to a quarter of what the full budgets need. So
-    /// further memory first restores the budgets, and what is left never shrinks.
+    /// further memory first restores the budgets, and what is left never shrinks. The reserve is
+    /// also at most what the defaults can save without limiting requests. So a node that has memory
+    /// for the full budgets accepts the largest request.
     fn fit_budgets(
         self,
         settings: &mut NodeSettings,
@@ -106,7 +108,9 @@ impl ProcessLimits {
         if self.memory_bytes < enough {
             return Err(self.memory_error(settings, cores, enough));
         }
-        let reserve_bytes = self.memory_bytes.min(needed) / 4;
+
+        let reserve_bytes_max = (needed / 4).min(core_count * defaults.unnoticed_savings_bytes());
+        let reserve_bytes = reserve_bytes_max.min(self.memory_bytes / 4);
         if enough == needed || self.memory_bytes - reserve_bytes >= needed {
             return Ok((Vec::new(), self.memory_bytes - needed));
         }
@@ -416,6 +420,8 @@ mod tests {
         sizes.extend(edges.into_iter().flat_map(|edge| edge - 4..edge + 9));
         sizes.sort_unstable();
 
+        let full_request = settings.request_memory_needed();
+        let mut request_before = 0;
         let mut connections_before = 0;
         for memory_bytes in sizes {
             let case = format!("{memory_bytes} bytes, {cores} cores, peers {peer_cores:?}");
@@ -437,6 +443,11 @@ mod tests {
             assert!(connections_max >= connections_before, "{case}");
             connections_before = connections_max;
 
+            let request = settings.request_memory_needed();
+            assert!(request >= request_before, "{case}");
+            assert!(memory_bytes < needed || request == full_request, "{case}");
+            request_before = request;
+
             let further_connections = u64::from(connections_max) - CONNECTIONS_PER_CORE_MIN;
             let used_bytes = needed_bytes(&settings, cores, peer_cores)
                 + u64::from(cores) * further_connections * connection_bytes(&settings);
@@ -445,8 +456,8 @@ mod tests {
     }
 
     #[test]
-    fn more_memory_never_serves_fewer_clients() {
-        let configurations: [&[(&str, &str)]; 7] = [
+    fn more_memory_never_serves_fewer_clients_or_smaller_requests() {
+        let configurations: [&[(&str, &str)]; 9] = [
             &[],
             &[
                 ("security.dir", "keys"),
@@ -454,7 +465,9 @@ mod tests {
             ],
             &[("broker.message.max.bytes", "50000000")],
             &[("kafka.memory_bytes", "512MiB")],
+            &[("log.tail_cache_bytes", "1GiB")],
             &[("log.tail_cache_bytes", "4GiB")],
+            &DEFAULT_BUDGETS[1..3],
             &DEFAULT_BUDGETS[1..],
             &DEFAULT_BUDGETS,
         ];
