@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use corelog_cli::{
     CommandError, FileOwner, OutputFormat, format_table, print, print_json, run_command,
 };
-use corelog_node::{SettingFlags, SettingsLoader, check_start, explain};
+use corelog_node::{SettingFlags, check_configuration, check_start, explain};
 use serde_json::json;
 
 use crate::serve::{env_variables, invalid_settings};
@@ -84,7 +84,11 @@ impl CheckArgs {
             Some(path) => format!("corelog config explain {}", path.display()),
             None => "corelog config explain".into(),
         };
-        let mut lines = check_settings(sources, &explain_command).await?;
+        let (settings, mut lines) = sources
+            .finish(&explain_command)
+            .map_err(|errors| invalid_settings(&errors))?;
+        let host_lines = check_start(&settings).await;
+        lines.extend(host_lines.map_err(|errors| invalid_settings(&errors))?);
 
         let verdict = if lines.iter().any(|line| line.starts_with("warning:")) {
             "a node starts with these settings, but see the warnings above"
@@ -134,22 +138,11 @@ impl ExplainArgs {
         }
 
         // Report errors last, because the list shows where each invalid value comes from.
-        check_settings(sources, "").await.map(drop)
+        let (settings, _) = sources
+            .finish("")
+            .map_err(|errors| invalid_settings(&errors))?;
+        check_configuration(&settings)
+            .await
+            .map_err(|errors| invalid_settings(&errors))
     }
-}
-
-/// Validates the settings, and returns the notes and warnings that a start would print.
-/// `explain_command` is the command that these lines recommend for details.
-async fn check_settings(
-    sources: SettingsLoader,
-    explain_command: &str,
-) -> Result<Vec<String>, CommandError> {
-    let (settings, mut lines) = sources
-        .finish(explain_command)
-        .map_err(|errors| invalid_settings(&errors))?;
-    let host_lines = check_start(&settings)
-        .await
-        .map_err(|errors| invalid_settings(&errors))?;
-    lines.extend(host_lines);
-    Ok(lines)
 }

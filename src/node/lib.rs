@@ -53,7 +53,7 @@ pub use membership::reclamation::reclaim;
 pub use membership::split_brain::dismiss;
 pub use offline::log_tools;
 pub use offline::recovery::{RecoveryReport, recover};
-pub use preflight::check_start;
+pub use preflight::{check_configuration, check_start};
 pub use process::serve;
 pub use security::{
     AuthorityFingerprints, EnableProgress, ListedToken, NodeSecurityReport, RotationStep,

@@ -11,7 +11,9 @@ use tokio::task::LocalSet;
 
 use crate::certificates::CertificateWatcher;
 use crate::config::NodeSettings;
-use crate::data_dir::identity::{StoredState, has_placement_file, read_stored_state};
+use crate::data_dir::identity::{
+    StoredState, has_placement_file, read_identity, read_member, read_stored_state,
+};
 use crate::data_dir::kafka_dir::check_not_kafka_dir;
 use crate::data_dir::member::LocalMember;
 use crate::data_dir::permissions::permissions_warning;
@@ -36,9 +38,32 @@ use crate::security::start::find_authority_source;
 /// # Errors
 /// One message per failed check.
 pub async fn check_start(settings: &NodeSettings) -> Result<Vec<String>, Vec<String>> {
+    collect_report(async |report, rt| {
+        let cores = report.check_configuration(rt, settings).await;
+        report.check_host(rt, settings, cores).await;
+    })
+    .await
+}
+
+/// Runs only the checks of [`check_start`] that concern the settings and the files that they name.
+/// The outcome doesn't depend on this machine's memory, limits or disk space.
+///
+/// # Errors
+/// One message per failed check.
+pub async fn check_configuration(settings: &NodeSettings) -> Result<(), Vec<String>> {
+    let lines = collect_report(async |report, rt| {
+        report.check_configuration(rt, settings).await;
+    });
+    lines.await.map(drop)
+}
+
+/// Runs `checks`, and returns their errors if there are any, or else their notices.
+async fn collect_report(
+    checks: impl AsyncFnOnce(&mut StartReport, &Runtime),
+) -> Result<Vec<String>, Vec<String>> {
     let mut report = StartReport::default();
     LocalSet::new()
-        .run_until(async { report.check_all(&Runtime::housekeeping(), settings).await })
+        .run_until(async { checks(&mut report, &Runtime::housekeeping()).await })
         .await;
 
     if report.errors.is_empty() {
@@ -57,9 +82,16 @@ struct StartReport {
 }
 
 impl StartReport {
-    /// Runs every check, even after one has failed.
-    async fn check_all(&mut self, rt: &Runtime, settings: &NodeSettings) {
-        let member = self.check_data_dir(rt, settings).await;
+    /// Checks the data directory's owner, the logins, certificates, cores and ports, even after one
+    /// check has failed. Returns the number of cores.
+    async fn check_configuration(&mut self, rt: &Runtime, settings: &NodeSettings) -> u16 {
+        let data = &settings.data_dir;
+        let mut member = None;
+        if self.record(check_data_path(data)).is_some() {
+            self.record(check_not_kafka_dir(data));
+            self.record(read_identity(rt, data, settings.node_id).await);
+            member = self.record(read_member(rt, data).await).flatten();
+        }
 
         self.record(LoginConfig::check(settings).await);
         if let Some(certificates) = self.record(CertificateWatcher::load(&mut settings.clone())) {
@@ -74,6 +106,12 @@ impl StartReport {
         let cores = self.record(cpus).map_or(1, |cpus| cpus.len());
         let cores = u16::try_from(cores).unwrap_or(u16::MAX);
         self.record(check_addresses(rt, settings.clone(), member.as_ref(), cores).await);
+        cores
+    }
+
+    /// Checks the state of the data directory, and this machine's runtime, limits and disk.
+    async fn check_host(&mut self, rt: &Runtime, settings: &NodeSettings, cores: u16) {
+        let member = self.check_data_dir(rt, settings).await;
 
         if let Some((_, warning)) = self.record(select_runtime(settings)) {
             self.warn(warning);
@@ -90,8 +128,9 @@ impl StartReport {
         settings: &NodeSettings,
     ) -> Option<LocalMember> {
         let data = &settings.data_dir;
-        self.record(check_data_path(data))?;
-        self.record(check_not_kafka_dir(data));
+        if !data.is_dir() {
+            return None;
+        }
 
         let StoredState { identity, member } =
             self.record(read_stored_state(rt, data, settings.node_id).await)?;
@@ -148,9 +187,13 @@ impl StartReport {
 
     /// Returns the value of a check that has passed, and keeps the error of one that has failed.
     fn record<T>(&mut self, result: Result<T, Error>) -> Option<T> {
-        result
-            .map_err(|error| self.errors.push(error.to_string()))
-            .ok()
+        // Two checks that read the same file fail with the same message.
+        if let Err(error) = &result
+            && !self.errors.contains(&error.to_string())
+        {
+            self.errors.push(error.to_string());
+        }
+        result.ok()
     }
 
     fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {

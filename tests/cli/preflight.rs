@@ -61,6 +61,33 @@ fn check_sees_the_limit_on_open_files() {
 }
 
 #[test]
+fn explain_does_not_judge_the_host() {
+    let exit_code = |arguments: &[&str]| {
+        let mut command = Command::new("prlimit");
+        command
+            .args(["--nofile=512", BINARY, "config"])
+            .args(arguments);
+        command.args([
+            "-s",
+            "kafka.memory_bytes=900TiB",
+            "-s",
+            "log.disk_reserve_bytes=900TiB",
+        ]);
+        command
+            .current_dir(WORKING_DIR)
+            .output()
+            .unwrap()
+            .status
+            .code()
+    };
+
+    assert_eq!(exit_code(&["check"]), Some(2));
+    assert_eq!(exit_code(&["explain"]), Some(0));
+    assert_eq!(exit_code(&["explain", "--format", "json"]), Some(0));
+    assert_eq!(exit_code(&["explain", "--data", BINARY]), Some(2));
+}
+
+#[test]
 fn check_judges_the_data_directory_of_a_node() {
     let mut broker = Broker::start();
     assert!(broker.stop());

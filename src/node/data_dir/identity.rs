@@ -127,7 +127,6 @@ pub(crate) async fn load_data_dir_state(
 }
 
 /// The contents of `node.json` and `member.json`. Each is `None` if its file is missing.
-#[derive(Default)]
 pub(crate) struct StoredState {
     /// The file's format version, and the node's identity.
     pub(crate) identity: Option<(u32, NodeIdentity)>,
@@ -148,9 +147,7 @@ pub(crate) async fn read_stored_state(
     let member_path = dir.join(member::FILE_NAME);
     let member_path = member_path.display();
 
-    let member = LocalMember::load(rt, dir)
-        .await
-        .map_err(|error| load_error(&member_path, error))?;
+    let member = read_member(rt, dir).await?;
     if member
         .as_ref()
         .is_some_and(|member| member.recovery_target.is_some())
@@ -158,26 +155,54 @@ pub(crate) async fn read_stored_state(
         return Err(Error::in_file(member_path, RECOVERY_INTERRUPTED));
     }
 
-    let identity = load_identity(rt, dir)
-        .await
-        .map_err(|error| load_error(&identity_path, error))?;
-    match (identity, configured_id) {
-        (None, _) if has_placement_file(rt, dir).await => Err(advise_restore(Error::in_file(
+    let identity = read_identity(rt, dir, configured_id).await?;
+    match identity {
+        None if has_placement_file(rt, dir).await => Err(advise_restore(Error::in_file(
             identity_path,
             "is gone, and the directory is not empty",
         ))),
-        (Some((_, identity)), Some(configured_id)) if configured_id != identity.node => {
-            Err(Error::new(format!(
-                "{identity_path} belongs to node {}, not {configured_id}: a node keeps its id; start a \
-                 new node in a new --data DIR",
-                identity.node
-            )))
-        }
-        (Some((FORMAT_VERSION, _)), _) if member.is_none() => {
+        Some((FORMAT_VERSION, _)) if member.is_none() => {
             Err(advise_restore(Error::in_file(member_path, "is gone")))
         }
         _ => Ok(StoredState { identity, member }),
     }
+}
+
+/// Returns the format version and the identity in `node.json`, or `None` if that file is missing.
+///
+/// # Errors
+/// If the file can't be loaded, or belongs to a node with another id than the configured one.
+pub(crate) async fn read_identity(
+    rt: &Runtime,
+    dir: &Path,
+    configured_id: Option<NodeId>,
+) -> Result<Option<(u32, NodeIdentity)>, Error> {
+    let path = dir.join(FILE_NAME);
+    let path = path.display();
+    let stored = load_identity(rt, dir)
+        .await
+        .map_err(|error| load_error(&path, error))?;
+
+    if let (Some((_, identity)), Some(configured_id)) = (stored, configured_id)
+        && configured_id != identity.node
+    {
+        return Err(Error::new(format!(
+            "{path} belongs to node {}, not {configured_id}: a node keeps its id; start a new node \
+             in a new --data DIR",
+            identity.node
+        )));
+    }
+    Ok(stored)
+}
+
+/// Returns the contents of `member.json`, or `None` if that file is missing.
+///
+/// # Errors
+/// If the file can't be loaded.
+pub(crate) async fn read_member(rt: &Runtime, dir: &Path) -> Result<Option<LocalMember>, Error> {
+    LocalMember::load(rt, dir)
+        .await
+        .map_err(|error| load_error(dir.join(member::FILE_NAME).display(), error))
 }
 
 /// The advice for a missing or corrupt file that the node needs in order to start.
