@@ -358,6 +358,14 @@ impl CursorSet {
         held_bytes
     }
 
+    /// Removes the cursors from `due` whose next batch is known to exceed `bytes_max`.
+    pub(crate) fn remove_large(&self, due: &mut SmallList<usize>, bytes_max: u64) {
+        due.retain(|index| {
+            let batch_bytes = self.entry(*index).cursor.demand().first_batch_bytes;
+            batch_bytes.is_none_or(|bytes| bytes <= bytes_max)
+        });
+    }
+
     /// Whether the read of a cursor at `due` has failed.
     pub(crate) fn has_failed(&self, due: &[usize]) -> bool {
         due.iter()

@@ -49,8 +49,10 @@ pub const FETCH_SLICE_PARTITIONS: usize = 1_000;
 /// lists of the set, and its watch.
 const WATCHED_PARTITION_BYTES: u64 = 384;
 
-/// How long a large batch that waits for memory holds back the records of others at first.
-const MEMORY_WAIT_MIN: Duration = Duration::from_millis(100);
+/// The bounds on how long a large batch that waits for memory first holds back other partitions.
+/// Within them, the request's own wait applies.
+const FIRST_MEMORY_WAIT_MIN: Duration = Duration::from_millis(100);
+const FIRST_MEMORY_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The longest such wait, after many fetches have given up. Clients time out after 30 s.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(20);
 
@@ -74,7 +76,7 @@ impl Broker {
             id: self.0.fetchers.with(|all| all.insert(state.clone())),
             core: Rc::clone(&self.0),
             state,
-            memory_wait: Cell::new(MEMORY_WAIT_MIN),
+            memory_wait: Cell::new(None),
         }
     }
 
@@ -107,8 +109,8 @@ pub struct Fetcher {
     /// The id under which notices find `state` on this core.
     id: u64,
     state: FetcherState,
-    /// How long the next read waits for memory before it returns only its small batches.
-    memory_wait: Cell<Duration>,
+    /// How long the next read waits for memory, if the last one has given up.
+    memory_wait: Cell<Option<Duration>>,
 }
 
 /// What a fetch has read for its response.
@@ -308,16 +310,18 @@ impl Fetcher {
         (mut due, bytes): (SmallList<usize>, u64),
     ) -> ResponseRead {
         let rt = &self.core.rt;
-        let patience = self.memory_wait.get();
-        let deadline = rt.now() + patience;
+        let first_wait = options
+            .wait_max
+            .clamp(FIRST_MEMORY_WAIT_MIN, FIRST_MEMORY_WAIT_MAX);
+        let memory_wait = self.memory_wait.get().unwrap_or(first_wait);
+        let deadline = rt.now() + memory_wait;
         let mut allowance = ReadAllowance::new(memory, options);
         let mut reserved = allowance.wait_for(bytes);
 
         let credit = loop {
-            let (small_bytes, has_failed) = self.with_cursors(|cursors| {
-                let small_bytes = cursors.keep_small_batches(&due, UNRESERVED_RESPONSE_BYTES_MAX);
-                (small_bytes, cursors.has_failed(&due))
-            });
+            let (small_bytes, has_failed) = self
+                .read_small_batches(due, options, memory, watch_bytes)
+                .await;
             let can_respond = small_bytes > 0 || has_failed;
             let others_are_due = async {
                 if !can_respond {
@@ -332,7 +336,8 @@ impl Fetcher {
             }
 
             if can_respond {
-                self.memory_wait.set((patience * 2).min(MEMORY_WAIT_MAX));
+                self.memory_wait
+                    .set(Some((memory_wait * 2).min(MEMORY_WAIT_MAX)));
                 return ResponseRead {
                     bytes: small_bytes,
                     ends_wait: true,
@@ -340,12 +345,7 @@ impl Fetcher {
                 };
             }
 
-            // Another partition has changed. Only its small batches are kept.
-            self.with_cursors(CursorSet::release_batches);
             due = self.with_cursors(|cursors| cursors.due_cursors());
-            let mut unreserved = ReadAllowance::new(memory, options);
-            self.read_in_rounds(&due, options, &mut unreserved, watch_bytes)
-                .await;
         };
 
         self.with_cursors(CursorSet::release_batches);
@@ -357,9 +357,51 @@ impl Fetcher {
         self.finish_read(&due, bytes, allowance)
     }
 
+    /// Reads those cursors at `due` whose next batch needs no reservation, and drops all other
+    /// batches. Returns the size of what it keeps, and whether a read has failed.
+    async fn read_small_batches(
+        &self,
+        mut due: SmallList<usize>,
+        options: FetchOptions,
+        memory: Option<&dyn RecordMemory>,
+        watch_bytes: Option<u64>,
+    ) -> (u64, bool) {
+        let bytes_max = UNRESERVED_RESPONSE_BYTES_MAX;
+        let options = FetchOptions {
+            soft_bytes_max: options.soft_bytes_max.min(bytes_max),
+            ..options
+        };
+        self.with_cursors(|cursors| {
+            cursors.keep_small_batches(&due, 0);
+            cursors.release_batches();
+            cursors.remove_large(&mut due, bytes_max);
+        });
+
+        // A read may find a further large batch, which displaces the partitions behind it.
+        loop {
+            let mut allowance = ReadAllowance::new(memory, options);
+            self.read_in_rounds(&due, options, &mut allowance, watch_bytes)
+                .await;
+
+            let read_count = due.len();
+            let (bytes, has_failed) = self.with_cursors(|cursors| {
+                let kept = (
+                    cursors.keep_small_batches(&due, bytes_max),
+                    cursors.has_failed(&due),
+                );
+                cursors.remove_large(&mut due, bytes_max);
+                kept
+            });
+            if bytes > 0 || has_failed || due.len() == read_count {
+                return (bytes, has_failed);
+            }
+            self.with_cursors(CursorSet::release_batches);
+        }
+    }
+
     /// Returns the result of a read that has memory for all its `bytes`.
     fn finish_read(&self, due: &[usize], bytes: u64, allowance: ReadAllowance<'_>) -> ResponseRead {
-        self.memory_wait.set(MEMORY_WAIT_MIN);
+        self.memory_wait.set(None);
         ResponseRead {
             bytes,
             ends_wait: self.with_cursors(|cursors| cursors.ends_wait(due)),

@@ -511,7 +511,7 @@ fn a_large_batch_without_memory_holds_other_partitions_back_only_briefly() {
         // Each fetch that gives up doubles the next one's wait, so that the batch gets its turn.
         let rt = node.runtime();
         let mut reader = node.client(0).await;
-        for (offset, wait_ms) in [(0, 100), (1, 200), (2, 400)] {
+        for (offset, wait_ms) in [(0, 500), (1, 1000), (2, 2000)] {
             let poll = request("t", id, vec![partition(1, 0), partition(0, offset)]);
             let started_at = rt.now();
             reader.send(13, &poll).await;

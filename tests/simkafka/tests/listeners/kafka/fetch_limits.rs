@@ -355,13 +355,16 @@ fn a_large_batch_comes_with_the_next_fetch_if_there_is_just_enough_memory() {
     });
 }
 
-/// Takes all memory for records on core 0, and releases it after [`WAIT`].
+/// How long memory is short. It is within the consumer's wait of 500 ms.
+const SHORTAGE: Duration = Duration::from_millis(400);
+
+/// Takes all memory for records on core 0, and releases it after [`SHORTAGE`].
 fn exhaust_memory(node: &TestNode) {
     let [_, _, records] = node.kafka_listener(0).pools();
     let all = records.try_take(records.free()).unwrap();
     let rt = node.runtime().clone();
     node.runtime().spawn(async move {
-        rt.sleep(WAIT).await;
+        rt.sleep(SHORTAGE).await;
         drop(all);
     });
 }
@@ -383,7 +386,7 @@ fn without_memory_small_batches_fill_a_small_response_and_a_large_one_still_foll
 
         let began = node.runtime().now();
         assert_eq!(consumer.poll().await.record_count, 6);
-        assert!(node.runtime().now().since(began) < WAIT / 2);
+        assert!(node.runtime().now().since(began) < SHORTAGE / 2);
 
         topic.write(1, 1, 200_000).await;
         let mut consumer = Consumer::new(node.client(0).await, topic.id, 2, Listing::Full);

@@ -107,7 +107,7 @@ fn a_large_poll_waits_less_while_others_have_the_memory_for_waiting() {
         let pool_bytes = free_bytes();
         let mut first = node.client(0).await;
         let mut wide = request("t", id, vec![partition(3, 0); 12_000]);
-        wide.max_wait_ms = 60_000;
+        wide.max_wait_ms = 120_000;
         first.send(13, &wide).await;
         node.runtime().sleep(SECOND).await;
         assert!(free_bytes() < pool_bytes - (1 << 20));
