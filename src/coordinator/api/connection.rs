@@ -7,9 +7,7 @@
 //! In the same way, a late EndTxn would end the producer's next transaction. That is only caught if
 //! the node has noticed the close, because a client may also use several connections in turn.
 
-use corelog_base::{Monotonic, TimestampMs};
-
-use crate::CoordinatorEnv;
+use corelog_base::Monotonic;
 
 /// The times of a client's connection to the coordinator's node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,15 +18,4 @@ pub struct ClientConnection {
     /// Whether the client was still connected some time after this request was first refused. It
     /// then waits for the response, and uses several connections in turn.
     pub has_stayed_open: bool,
-}
-
-impl ClientConnection {
-    /// Whether the client had closed the connection before a record was stamped with `time`.
-    pub(crate) fn was_closed_before(self, time: TimestampMs, env: &CoordinatorEnv<'_>) -> bool {
-        let Some(closed_at) = self.closed_at else {
-            return false;
-        };
-        let closed_ms_ago = env.now.since(closed_at).as_millis() as i64;
-        env.wall.0.saturating_sub(time.0) <= closed_ms_ago
-    }
 }

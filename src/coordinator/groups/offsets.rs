@@ -127,7 +127,11 @@ impl StoredOffset {
         }
 
         let is_same_member = sender.member.is_some() && sender.member == stored.member;
-        is_same_member || connection.was_closed_before(self.commit_time, env)
+        let age_ms = env.wall.0.saturating_sub(self.commit_time.0);
+        let is_newer_than_close = connection
+            .closed_at
+            .is_some_and(|closed_at| age_ms <= env.now.since(closed_at).as_millis() as i64);
+        is_same_member || is_newer_than_close
     }
 
     /// Returns whether the offset is for this topic, and not for a deleted one of the same name. An

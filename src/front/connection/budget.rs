@@ -144,8 +144,8 @@ impl ListenerBudget {
 }
 
 impl MemoryPools {
-    /// Reserves memory for decoding and for building a response, and waits until it is free. `bytes` is capped
-    /// at the pool's size. The caller must not hold work memory already.
+    /// Reserves memory for decoding and for building a response, and waits until it is free.
+    /// `bytes` is capped at the pool's size. The caller must not hold work memory already.
     pub async fn take_work(&self, bytes: u64) -> Credit {
         if bytes <= PRIVATE_WORK_BYTES_MAX {
             return self.work.take_nothing();

@@ -40,8 +40,8 @@ pub(crate) const UNPOOLED_UNSENT_BYTES_MAX: u64 = 64 << 10;
 /// a socket busy. One more frame per stream may follow.
 pub(crate) const PUSHED_BYTES_MAX: u64 = 1 << 20;
 
-/// The most bytes in one write to the socket, so that a large response shows progress also on a socket
-/// that doesn't count acknowledged bytes.
+/// The most bytes in one write to the socket, so that a large response shows progress also on a
+/// socket that doesn't count acknowledged bytes.
 pub(crate) const SEND_BYTES_MAX: u64 = 1 << 20;
 
 /// How often the deadlines of connections are checked. A missed one is noticed at most this much
