@@ -160,7 +160,7 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         Some("600000"),
         ConfigValidator::Range(-1, LONG_MAX),
         Static,
-        "A connection without a request for this long is closed; -1 keeps it.",
+        "A connection without a request for this long is closed, up to 2 s later; -1 keeps it. A value below 1000 counts as 1000.",
     ),
     informational(
         "controller.quorum.voters",
