@@ -53,6 +53,9 @@ pub enum Error {
     InvalidBatch(String),
     /// The partition's log has failed or is corrupt. The text gives the cause and the location.
     Storage(String),
+    /// A read of the log has failed for a reason that may pass, such as a lack of file descriptors.
+    /// Retriable. Other nodes receive it as `OffsetNotAvailable`.
+    ReadFailed(String),
     /// The partition refuses local writes, because its only replica is corrupt or its mirror role
     /// forbids them.
     ReadOnly(String),
@@ -89,6 +92,16 @@ pub enum MirrorRefusal {
 pub type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
+    /// Converts the error of a read of the log. A caller may give up records after `Storage`, so a
+    /// transient error and a log that is closing become `ReadFailed`.
+    pub(crate) fn from_read(error: &corelog_log::Error) -> Self {
+        if error.is_transient() || error.kind == corelog_log::ErrorKind::Closed {
+            Error::ReadFailed(error.to_string())
+        } else {
+            Error::Storage(error.to_string())
+        }
+    }
+
     /// Returns whether the controller refused a metadata change because the client is not
     /// authorized.
     pub fn is_forbidden(&self) -> bool {
@@ -141,7 +154,7 @@ impl fmt::Display for Error {
                 "the batch is larger than three quarters of log.journal_file_bytes; or it has over 63 MiB, and the \
                  upgrade of the cluster is not finalized",
             ),
-            Error::Storage(reason) => write!(f, "storage: {reason}"),
+            Error::Storage(reason) | Error::ReadFailed(reason) => write!(f, "storage: {reason}"),
             Error::ReadOnly(reason) => write!(f, "the partition is read only: {reason}"),
             Error::DiskFull => f.write_str(
                 "the disk is full up to its reserve: free space as `corelog cluster health` \

@@ -41,9 +41,15 @@ pub enum LogEvent {
         range: Range<Offset>,
     },
     /// A read has failed, because a file is missing or the disk reports these offsets as lost.
-    /// They may become readable again. A [transient](crate::Error::is_transient) error is never
-    /// reported.
+    /// They may become readable again. A [transient](crate::Error::is_transient) error is
+    /// reported as `ReadFailed` instead.
     Unreadable {
+        group: GroupId,
+        range: Range<Offset>,
+    },
+    /// A read of these offsets has failed with a [transient](crate::Error::is_transient) error,
+    /// which proves nothing about the data.
+    ReadFailed {
         group: GroupId,
         range: Range<Offset>,
     },

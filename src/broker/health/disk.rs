@@ -18,12 +18,14 @@ use crate::view::View;
 const DISK_FULL: FindingKind = FindingKind::problem("disk_full");
 /// The problem that a replica has failed, and accepts no records until its node restarts.
 const REPLICA_FAILED: FindingKind = FindingKind::problem("replica_failed");
+/// The problem that a replica's reads keep failing with an error that proves no loss of data.
+const REPLICA_UNREADABLE: FindingKind = FindingKind::problem("replica_unreadable");
 /// The problem that a replica has corrupt records, which other replicas may have intact.
 const CORRUPT_REPLICA: FindingKind = FindingKind::problem("corrupt_replica");
 /// The problem that a partition's only replica has corrupt records.
 const CORRUPT_ONLY_REPLICA: FindingKind = FindingKind::problem("corrupt_only_replica");
 
-/// Adds the problems of this core's storage: a full disk, and failed or corrupt replicas.
+/// Adds this core's storage problems: a full disk, and failed, unreadable or corrupt replicas.
 pub(super) fn add_findings(
     view: &View<'_>,
     log_stats: &CoreStats,
@@ -48,6 +50,11 @@ pub(super) fn add_findings(
             FindingSubject::Group(group),
             repair_finding(view, group, range),
         );
+    }
+
+    for (group, error) in repairs.lasting_read_errors() {
+        let finding = read_error_finding(error);
+        findings.set(REPLICA_UNREADABLE, FindingSubject::Group(group), finding);
     }
 
     for (group, replica) in view.replicas {
@@ -109,6 +116,14 @@ pub(super) fn space_remedy(image: &MetadataImage) -> &'static str {
     "free space, or lower local.retention.ms of tiered topics, which loses no record and needs \
      working uploads (`corelog tier status`). Delete records or shorten retention only in topics \
      that are not tiered: a tiered one would lose its records in the bucket first"
+}
+
+/// Returns the finding for a transient error of a replica's reads that has lasted.
+fn read_error_finding(error: &str) -> Finding {
+    Finding::new(format!(
+        "reads of this replica keep failing ({error}): remove the cause, such as a file's owner or the limit on \
+         open files. The node retries by itself"
+    ))
 }
 
 /// Returns the finding for a corrupt offset range that is being fetched from other replicas.

@@ -428,7 +428,7 @@ fn each_error_has_a_sample() {
             Error::Cluster(_),
         ],
         // These errors only go to the node's own clients.
-        never_sent: Error::TopicForbidden | Error::Mirror(_)
+        never_sent: Error::TopicForbidden | Error::Mirror(_) | Error::ReadFailed(_)
     );
 
     let errors = pick!(peer_responses(), PeerResponse::Transaction(Err(error)) => error);

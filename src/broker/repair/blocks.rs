@@ -174,7 +174,7 @@ fn next_corrupt_range(cx: &mut RepairContext<'_>, group: GroupId) -> Option<Rang
     }
 
     // Report this every time, because the group's engine may have been replaced.
-    let is_corrupt = range.is_some();
+    let is_corrupt = can_repair && cx.state.is_impaired(group);
     cx.effects
         .consensus_inputs
         .push(ConsensusInput::Corrupt { group, is_corrupt });
@@ -377,7 +377,7 @@ pub(super) async fn fetch_bytes(
 }
 
 /// Returns the voters on other nodes that are reachable and in sync.
-fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<RaftMember> {
+pub(super) fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<RaftMember> {
     let Some(configuration) = view.consensus.configuration(group) else {
         return Vec::new();
     };
@@ -394,7 +394,7 @@ fn in_sync_voters(view: &View<'_>, group: GroupId) -> Vec<RaftMember> {
 
 /// Returns the input that transfers the leadership to the first in-sync voter, if this replica
 /// leads. Consumers and followers may be waiting for records that it can't read.
-fn transfer_input(
+pub(super) fn transfer_input(
     view: &View<'_>,
     in_sync: &[RaftMember],
     group: GroupId,

@@ -9,6 +9,7 @@
 //! | `segments` | fetches and serves the segments that belong to a snapshot |
 //! | `scrub` | reads and verifies a whole replica, when an operator is about to rely on it |
 //! | `recheck` | withdraws the report of an only replica's unreadable records once they are back |
+//! | `failing_reads` | reports reads that keep failing, and moves the leadership away |
 //! | `force` | force-reconfigures a partition to one replica |
 //! | `leaderless` | chooses that replica |
 //! | `kept_logs` | deletes the logs of former replicas, once a quorum confirms their records |
@@ -23,6 +24,7 @@
 pub(crate) mod batches;
 pub(crate) mod blocks;
 mod cx;
+pub(crate) mod failing_reads;
 pub(crate) mod force;
 mod kept_log_expiry;
 pub(crate) mod kept_logs;

@@ -16,6 +16,9 @@ pub(crate) struct RepairState {
     /// The corrupt offsets that are being fetched from other replicas. A group has an entry for as
     /// long as its repair task runs.
     pub(super) corrupt_ranges: BTreeMap<GroupId, Vec<Range<Offset>>>,
+    /// The groups whose failed reads are being retried, each with the error once that has lasted. A
+    /// group has an entry for as long as its task runs.
+    pub(super) failing_reads: BTreeMap<GroupId, Option<String>>,
     /// Groups whose snapshots wait, because their corrupt batches are being fetched.
     pub(super) fetching_batches: BTreeSet<GroupId>,
     /// The running and the finished scrubs that were requested by inspections.
@@ -43,6 +46,19 @@ impl RepairState {
     /// Whether a block repair is running for `group`.
     pub(crate) fn is_repairing(&self, group: GroupId) -> bool {
         self.corrupt_ranges.contains_key(&group)
+    }
+
+    /// Whether the replica can't serve some records, because they are being repaired or their reads
+    /// keep failing.
+    pub(super) fn is_impaired(&self, group: GroupId) -> bool {
+        self.is_repairing(group) || matches!(self.failing_reads.get(&group), Some(Some(_)))
+    }
+
+    /// Returns the groups whose reads keep failing with a transient error, each with that error.
+    pub(crate) fn lasting_read_errors(&self) -> impl Iterator<Item = (GroupId, &str)> {
+        self.failing_reads
+            .iter()
+            .filter_map(|(group, error)| Some((*group, error.as_deref()?)))
     }
 
     /// Returns the groups whose blocks are being repaired, each with its next corrupt range.

@@ -9,7 +9,7 @@ use corelog_consensus::ConsensusInput;
 use corelog_log::LogEvent;
 
 use super::shard::Shard;
-use crate::repair::blocks;
+use crate::repair::{blocks, failing_reads};
 use crate::step::effects::Effects;
 use crate::step::job::Job;
 
@@ -59,6 +59,11 @@ impl Shard {
                 LogEvent::Corrupt { group, range } => self.report_corruption(group, &range),
                 LogEvent::Unreadable { group, range } => {
                     self.report_unreadable(group, &range, effects)
+                }
+                LogEvent::ReadFailed { group, range } => {
+                    self.run_repair_step(effects, |cx| {
+                        failing_reads::start_watch(cx, group, range)
+                    });
                 }
             }
         }

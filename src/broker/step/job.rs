@@ -56,6 +56,8 @@ pub(crate) enum Job {
     RepairBatches(Box<RepairBatchesJob>),
     /// Reads an only replica's unreadable range, which begins at this offset, until it is intact.
     RecheckUnreadable(GroupId, Offset),
+    /// Retries a read of these offsets that has failed with a transient error, until it works.
+    WatchFailingRead(GroupId, Range<Offset>),
     /// Reads and verifies all segments of a replica.
     Scrub {
         group: GroupId,

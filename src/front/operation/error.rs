@@ -30,7 +30,9 @@ pub fn broker_error_code(error: &Error) -> ErrorCode {
         Error::InvalidBatch(_) => ErrorCode::INVALID_RECORD,
         Error::TooLarge => ErrorCode::MESSAGE_TOO_LARGE,
         // The code is retriable, as a full disk requires: appends resume once space is free.
-        Error::Storage(_) | Error::ReadOnly(_) | Error::DiskFull => ErrorCode::KAFKA_STORAGE_ERROR,
+        Error::Storage(_) | Error::ReadFailed(_) | Error::ReadOnly(_) | Error::DiskFull => {
+            ErrorCode::KAFKA_STORAGE_ERROR
+        }
         Error::NotController { .. } => ErrorCode::NOT_CONTROLLER,
         // The code is retriable, and makes the client look for the leader elsewhere.
         Error::Stopping => ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -164,6 +166,7 @@ mod tests {
             (Error::ProducerFenced, 47),
             (Error::TooLarge, 10),
             (Error::Storage("corrupt".into()), 56),
+            (Error::ReadFailed("too many open files".into()), 56),
             (Error::DiskFull, 56),
             (Error::Stalled, 7),
             (Error::EpochFenced, 74),

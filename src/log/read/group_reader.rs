@@ -160,7 +160,7 @@ impl<'a> GroupReader<'a> {
     }
 
     /// Returns the map of the segment that begins at `base_offset`, from memory or else from disk.
-    /// A lost map or a truncated segment file is reported to the broker.
+    /// A failed read, a lost map or a truncated segment file is reported to the broker.
     pub(crate) async fn segment_map(&self, base_offset: Offset) -> Result<Arc<SegmentMap>, Error> {
         let group = self.group;
         let (cached, dir) = self.log.with(|state| {
@@ -185,7 +185,11 @@ impl<'a> GroupReader<'a> {
         self.log.with(|state| state.stats.disk_reads += 1);
         let map = match read_map(&self.log.rt, &dir, base_offset).await {
             Ok(Some(map)) => Arc::new(map),
-            Err(error) if error.is_transient() => return Err(error.with_group(group)),
+            Err(error) if error.is_transient() => {
+                self.log
+                    .report_failed_read(group, base_offset..base_offset.plus(1), &error);
+                return Err(error.with_group(group));
+            }
             failure => {
                 let corrupt = self.log.report_lost_map(group, base_offset);
                 let error = failure.err().unwrap_or(corrupt);
@@ -240,7 +244,7 @@ impl<'a> GroupReader<'a> {
         Ok(file)
     }
 
-    /// Opens a segment's file for reading. A file that is lost is reported to the broker.
+    /// Opens a segment's file for reading. A failure is reported to the broker.
     pub(crate) async fn open_segment_file(&self, map: &SegmentMap) -> Result<File, Error> {
         let id = map.id();
         let group = map.group;
@@ -259,7 +263,11 @@ impl<'a> GroupReader<'a> {
                 self.log
                     .report_unreadable(map, map.base_offset..map.settled.next_offset);
             }
-            Error::io("open segment", &path, e).with_group(group)
+
+            let error = Error::io("open segment", &path, e).with_group(group);
+            let first_offset = map.base_offset..map.base_offset.plus(1);
+            self.log.report_failed_read(group, first_offset, &error);
+            error
         })?;
 
         // If a snapshot was installed meanwhile, this may be another segment of the same name.

@@ -95,7 +95,9 @@ impl ReadPlan {
         if self.from < start {
             return Err(Error::new(ErrorKind::OutOfRange, "read").with_group(self.group));
         }
-        result
+
+        let first_offset = self.from..self.from.plus(1);
+        result.inspect_err(|error| log.report_failed_read(self.group, first_offset, error))
     }
 
     /// Reads from the segment that contains `from`, and continues with later segments and memory

@@ -29,6 +29,15 @@ impl Log {
         self.wake.events.notify();
     }
 
+    /// Reports a transient error of a read of `range` to the broker, which watches whether it
+    /// lasts. Other errors are ignored.
+    pub fn report_failed_read(&self, group: GroupId, range: Range<Offset>, error: &Error) {
+        if error.is_transient() {
+            self.with(|state| state.events.push(LogEvent::ReadFailed { group, range }));
+            self.wake.events.notify();
+        }
+    }
+
     /// Reports a segment whose map is lost to the broker as unreadable, and returns the `Corrupt`
     /// error for its offsets.
     pub(crate) fn report_lost_map(&self, group: GroupId, base_offset: Offset) -> Error {

@@ -436,7 +436,7 @@ impl LogModel {
             }
             LogEvent::Fenced { .. } => self.fenced_events += 1,
             LogEvent::Unreadable { .. } => self.unreadable_events += 1,
-            LogEvent::Pressure(_) => {}
+            LogEvent::Pressure(_) | LogEvent::ReadFailed { .. } => {}
             LogEvent::Corrupt { group, range } => panic!("{group:?} is damaged in {range:?}"),
         }
     }

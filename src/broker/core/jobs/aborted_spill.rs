@@ -107,7 +107,11 @@ pub(super) async fn add_aborted_transactions(
                 // A file that is gone covered only deleted or compacted records. The next round
                 // checks whether these batches are among them.
                 Ok(None) => Vec::new(),
-                Err(error) => return Err(Error::Storage(error.to_string())),
+                Err(error) => {
+                    core.log
+                        .report_failed_read(item.group, item.offset..end, &error);
+                    return Err(Error::from_read(&error));
+                }
             };
             loaded_files.insert(name, aborted);
         }

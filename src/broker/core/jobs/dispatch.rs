@@ -11,7 +11,9 @@ use crate::core::core::Core;
 use crate::core::health;
 use crate::core::tier::checks::reply_to_check;
 use crate::core::tier::status::report_status;
-use crate::repair::{batches, blocks, kept_logs, recheck, scrub, segments, snapshot};
+use crate::repair::{
+    batches, blocks, failing_reads, kept_logs, recheck, scrub, segments, snapshot,
+};
 use crate::replication::catch_up;
 use crate::step::job::{DurableReply, FlushAndReplyJob, Job, SyncProducerIdsJob};
 use crate::step::message::ShardReply;
@@ -53,6 +55,9 @@ pub(crate) fn spawn(core: &Rc<Core>, job: Job) {
             Job::RepairBlocks(group) => blocks::run_repair(&task_core, group).await,
             Job::RepairBatches(job) => batches::run_repair(&task_core, &job).await,
             Job::RecheckUnreadable(group, start) => recheck::run(&task_core, group, start).await,
+            Job::WatchFailingRead(group, range) => {
+                failing_reads::run(&task_core, group, range).await
+            }
             Job::ReportTierStatus(reply_to) => report_status(&task_core, reply_to).await,
             Job::CheckTier(check, reply_to) => reply_to_check(&task_core, *check, reply_to).await,
             Job::ReportHealth(reply_to) => health::report_core_health(&task_core, reply_to).await,
@@ -105,6 +110,7 @@ fn refuse_job(core: &Core, job: Job) {
         | Job::InstallSnapshot(_)
         | Job::SyncProducerIds(_)
         | Job::RecheckUnreadable(..)
+        | Job::WatchFailingRead(..)
         | Job::RepairBlocks(_)
         | Job::RepairBatches(_) => return,
     };

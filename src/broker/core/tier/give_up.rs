@@ -75,7 +75,7 @@ async fn read_local_start(
     let batches = UploadReader::new(&core.log, group)
         .read(plan)
         .await
-        .map_err(|error| crate::Error::Storage(error.to_string()))?;
+        .map_err(|error| crate::Error::from_read(&error))?;
 
     let batch_start = if let Some(first) = batches.first()
         && let Ok(header) = BatchHeader::parse(first)

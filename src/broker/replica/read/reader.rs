@@ -224,8 +224,8 @@ impl ReplicaReader<'_> {
         }
     }
 
-    /// Converts a log's read error into the client's error. That is `Storage`, unless the local
-    /// start has passed `from` meanwhile.
+    /// Converts a log's read error into the client's error. That is `Storage` or `ReadFailed`,
+    /// unless the local start has passed `from` meanwhile.
     pub(crate) fn map_read_error(&self, from: Option<Offset>, error: &corelog_log::Error) -> Error {
         if let Some(from) = from
             && let Some(overtaken) = self.overtaken_error(from)
@@ -233,7 +233,7 @@ impl ReplicaReader<'_> {
             return overtaken;
         }
 
-        Error::Storage(error.to_string())
+        Error::from_read(error)
     }
 
     /// Adds to a `read_committed` fetch result the aborted transactions that overlap its batches.

@@ -1,12 +1,15 @@
 //! Fetches of records that are corrupt or unreadable on the disk of their only replica.
 
+use std::time::Duration;
+
 use corelog_base::{NodeId, Offset};
-use corelog_broker::{Error, Isolation};
+use corelog_broker::{Broker, Error, Isolation};
 use corelog_sim::ReadFault;
 use corelog_simkafka::OperatorCommand;
 use corelog_workload::cluster::tiered::{TieredCluster, TieredOptions, TieredTopic, run_tiered};
 
 const EIO: i32 = 5;
+const EACCES: i32 = 13;
 const EMFILE: i32 = 24;
 
 /// A fetch session skips a partition that has no more records, and would never report the error.
@@ -94,7 +97,10 @@ fn records_are_called_corrupt_only_while_the_disk_reports_them_as_lost() {
             let topic = topic_on_disk(cluster).await;
             fail_first_segments(cluster, Some(errno));
             let fetched = topic.fetch(Offset(0), Isolation::Uncommitted).await;
-            assert!(matches!(fetched, Err(Error::Storage(_))));
+            assert!(matches!(
+                (errno, fetched),
+                (EIO, Err(Error::Storage(_))) | (EMFILE, Err(Error::ReadFailed(_)))
+            ));
             cluster.sleep_ms(10_000).await;
             assert_eq!(is_called_corrupt(cluster).await, errno == EIO);
 
@@ -102,6 +108,84 @@ fn records_are_called_corrupt_only_while_the_disk_reports_them_as_lost() {
             cluster.sleep_ms(10_000).await;
             assert!(!is_called_corrupt(cluster).await);
             topic.verify_from(Offset(0)).await;
+        });
+    }
+}
+
+/// Returns the messages of the problems of this kind.
+async fn problems_of_kind(cluster: &TieredCluster, kind: &str) -> Vec<String> {
+    let mut problems = cluster.terminal().health().await.unwrap().problems;
+    problems.retain(|problem| problem.kind == kind);
+    problems
+        .into_iter()
+        .map(|problem| problem.message)
+        .collect()
+}
+
+#[test]
+fn a_transient_error_that_lasts_is_reported_and_moves_the_leadership() {
+    for node_count in [1, 3] {
+        run_tiered(1, TieredOptions::new(node_count), async move |cluster| {
+            let topic = topic_on_disk(cluster).await;
+            let is_preferred_leader = || topic.leader() == Some(0);
+            cluster
+                .wait_until("node 0 leads", is_preferred_leader)
+                .await;
+            let problems = async || problems_of_kind(cluster, "replica_unreadable").await;
+
+            fail_first_segments(cluster, Some(EACCES));
+            assert!(
+                topic
+                    .fetch(Offset(0), Isolation::Uncommitted)
+                    .await
+                    .is_err()
+            );
+            cluster.sleep_ms(3_000).await;
+            assert!(problems().await.is_empty() && is_preferred_leader());
+
+            // The report and the new leader stay, although no consumer reads.
+            for pause_ms in [5_000, 600_000] {
+                cluster.sleep_ms(pause_ms).await;
+                let problems = problems().await;
+                assert!(
+                    matches!(&problems[..], [only] if only.contains("os error 13")),
+                    "{problems:?}"
+                );
+                assert!(!is_called_corrupt(cluster).await);
+                assert_eq!(is_preferred_leader(), node_count == 1);
+            }
+
+            fail_first_segments(cluster, None);
+            cluster.sleep_ms(2_000).await;
+            assert!(problems().await.is_empty());
+            cluster.wait_until_healthy().await;
+            topic.verify_from(Offset(0)).await;
+        });
+    }
+}
+
+/// After `Storage`, a share group's coordinator writes a dead letter without its record.
+#[test]
+fn no_node_takes_a_transient_error_of_the_leader_as_final() {
+    for (index, errno) in [(0, EMFILE), (1, EMFILE), (1, EIO)] {
+        run_tiered(1, TieredOptions::new(3), async move |cluster| {
+            let topic = topic_on_disk(cluster).await;
+            let shrink = OperatorCommand::Reassign(topic.name, 0, Some(vec![NodeId(0)]));
+            cluster.run(shrink).await;
+            cluster.sleep_ms(20_000).await;
+            // The scrub of the remaining replica has filled its caches.
+            cluster.stop(0).await;
+            cluster.start(0);
+            cluster.wait_until_healthy().await;
+
+            fail_first_segments(cluster, Some(errno));
+            let key = topic.key;
+            let read = async move |broker: Broker| broker.read_at_leader(key, Offset(0)).await;
+            let read = cluster
+                .call_within(index, Duration::from_secs(60), read)
+                .await;
+            let error = read.unwrap().unwrap_err();
+            assert_eq!(matches!(error, Error::Storage(_)), errno == EIO, "{error}");
         });
     }
 }

@@ -110,6 +110,8 @@ impl From<&Error> for ErrorV1 {
                 encoded.message.clone_from(reason);
                 CODE_STORAGE
             }
+            // Every release retries after this error. After `Storage` it would give the records up.
+            Error::ReadFailed(_) => return Self::from(&Error::OffsetNotAvailable),
             Error::ReadOnly(reason) => {
                 encoded.message.clone_from(reason);
                 CODE_READ_ONLY
