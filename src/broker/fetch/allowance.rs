@@ -22,6 +22,8 @@ pub(crate) struct ReadAllowance<'a> {
     /// The memory that the response has found without waiting. Memory that it waits for is only for
     /// one large batch, which earlier partitions would otherwise displace.
     available_bytes: u64,
+    /// The memory for which the response has waited.
+    awaited_bytes: u64,
     credit: Option<Credit>,
 }
 
@@ -33,6 +35,7 @@ impl<'a> ReadAllowance<'a> {
             bytes_max: options.bytes_max,
             wanted_bytes: options.full_bytes(),
             available_bytes: pool.map_or(u64::MAX, |_| UNRESERVED_RESPONSE_BYTES_MAX),
+            awaited_bytes: 0,
             credit: None,
         }
     }
@@ -69,7 +72,7 @@ impl<'a> ReadAllowance<'a> {
     /// Never waits. The whole pool is enough for any size. A failure releases the reservation.
     pub(crate) fn try_cover(&mut self, bytes: u64) -> bool {
         if let Some(pool) = self.pool
-            && bytes > self.available_bytes
+            && bytes > self.available_bytes.max(self.awaited_bytes)
         {
             self.credit = None;
             self.credit = pool.try_reserve(bytes);
@@ -90,7 +93,8 @@ impl<'a> ReadAllowance<'a> {
 
     /// Accepts the result of [`Self::wait_for`] with these `bytes`, and limits the response to it.
     pub(crate) fn accept(&mut self, bytes: u64, credit: Credit) {
-        self.bytes_max = self.bytes_max.min(bytes + ARRIVING_BYTES_MAX);
+        self.awaited_bytes = bytes + ARRIVING_BYTES_MAX;
+        self.bytes_max = self.bytes_max.min(self.awaited_bytes);
         self.credit = Some(credit);
     }
 

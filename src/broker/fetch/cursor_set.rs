@@ -358,11 +358,13 @@ impl CursorSet {
         held_bytes
     }
 
-    /// Removes the cursors from `due` whose next batch is known to exceed `bytes_max`.
+    /// Removes the cursors from `due` whose next batch is known to exceed `bytes_max`, unless
+    /// their last read has failed.
     pub(crate) fn remove_large(&self, due: &mut SmallList<usize>, bytes_max: u64) {
         due.retain(|index| {
-            let batch_bytes = self.entry(*index).cursor.demand().first_batch_bytes;
-            batch_bytes.is_none_or(|bytes| bytes <= bytes_max)
+            let cursor = &self.entry(*index).cursor;
+            let batch_bytes = cursor.demand().first_batch_bytes;
+            cursor.has_failed() || batch_bytes.is_none_or(|bytes| bytes <= bytes_max)
         });
     }
 

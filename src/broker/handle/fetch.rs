@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, TypedRequest};
-use corelog_rt::{Credit, Notify, Runtime, Shared};
+use corelog_rt::{BoxFuture, Credit, Notify, Runtime, Shared};
 use futures_lite::future::or;
 
 use crate::api::items::SmallList;
@@ -285,76 +285,83 @@ impl Fetcher {
         watch_bytes: Option<u64>,
     ) -> ResponseRead {
         let mut allowance = ReadAllowance::new(memory, options);
-        let due = self.with_cursors(|cursors| cursors.due_cursors());
-        let bytes = self
-            .read_in_rounds(&due, options, &mut allowance, watch_bytes)
-            .await;
-        if allowance.try_cover(bytes) {
-            return self.finish_read(&due, bytes, allowance);
-        }
+        loop {
+            let due = self.with_cursors(|cursors| cursors.due_cursors());
+            let bytes = self
+                .read_in_rounds(&due, options, &mut allowance, watch_bytes)
+                .await;
+            if allowance.try_cover(bytes) {
+                self.memory_wait.set(None);
+                return ResponseRead {
+                    bytes,
+                    ends_wait: self.with_cursors(|cursors| cursors.ends_wait(&due)),
+                    credit: allowance.into_credit(),
+                };
+            }
 
-        let read = self.read_with_little_memory(options, memory, watch_bytes, (due, bytes));
-        Box::pin(read).await
+            // A large batch exceeds the allowance. Read it again once it has memory. Otherwise a
+            // slow client could hold unreserved memory indefinitely.
+            allowance = ReadAllowance::new(memory, options);
+            let reserved = allowance.wait_for(bytes);
+            let wait = self.wait_for_memory(reserved, due, options, memory, watch_bytes);
+            match Box::pin(wait).await {
+                Ok(credit) => allowance.accept(bytes, credit),
+                Err(small_batches) => return small_batches,
+            }
+            self.with_cursors(CursorSet::release_batches);
+        }
     }
 
-    /// Continues a read of the cursors at `due` whose `bytes` have found no memory, because of a
-    /// large batch. It drops that batch, waits for the memory, and reads again.
+    /// Drops the large batches of the cursors at `due`, and waits for their memory.
     ///
+    /// # Errors
     /// If other partitions have small batches or errors, it returns those after a while. It then
     /// loses its place in the queue, so the next fetch waits twice as long.
-    async fn read_with_little_memory(
+    async fn wait_for_memory(
         &self,
+        mut reserved: BoxFuture<'_, Credit>,
+        mut due: SmallList<usize>,
         options: FetchOptions,
         memory: Option<&dyn RecordMemory>,
         watch_bytes: Option<u64>,
-        (mut due, bytes): (SmallList<usize>, u64),
-    ) -> ResponseRead {
+    ) -> std::result::Result<Credit, ResponseRead> {
         let rt = &self.core.rt;
         let first_wait = options
             .wait_max
             .clamp(FIRST_MEMORY_WAIT_MIN, FIRST_MEMORY_WAIT_MAX);
         let memory_wait = self.memory_wait.get().unwrap_or(first_wait);
         let deadline = rt.now() + memory_wait;
-        let mut allowance = ReadAllowance::new(memory, options);
-        let mut reserved = allowance.wait_for(bytes);
 
-        let credit = loop {
-            let (small_bytes, has_failed) = self
+        loop {
+            let (bytes, has_failed) = self
                 .read_small_batches(due, options, memory, watch_bytes)
                 .await;
-            let can_respond = small_bytes > 0 || has_failed;
+            let can_respond = bytes > 0 || has_failed;
             let others_are_due = async {
                 if !can_respond {
-                    self.state.notice_arrived.notified().await;
+                    // A fetch that doesn't wait for records has no watches, so it has to poll.
+                    let notified = self.state.notice_arrived.notified();
+                    or(notified, rt.sleep(FIRST_MEMORY_WAIT_MAX)).await;
                 }
                 rt.sleep(deadline.since(rt.now())).await;
                 None
             };
-            if let Some(credit) = or(async { Some(reserved.as_mut().await) }, others_are_due).await
-            {
-                break credit;
+            let has_memory = async { Some(reserved.as_mut().await) };
+            if let Some(credit) = or(has_memory, others_are_due).await {
+                return Ok(credit);
             }
 
             if can_respond {
                 self.memory_wait
                     .set(Some((memory_wait * 2).min(MEMORY_WAIT_MAX)));
-                return ResponseRead {
-                    bytes: small_bytes,
+                return Err(ResponseRead {
+                    bytes,
                     ends_wait: true,
                     credit: None,
-                };
+                });
             }
-
             due = self.with_cursors(|cursors| cursors.due_cursors());
-        };
-
-        self.with_cursors(CursorSet::release_batches);
-        allowance.accept(bytes, credit);
-        let due = self.with_cursors(|cursors| cursors.due_cursors());
-        let bytes = self
-            .read_in_rounds(&due, options, &mut allowance, watch_bytes)
-            .await;
-        self.finish_read(&due, bytes, allowance)
+        }
     }
 
     /// Reads those cursors at `due` whose next batch needs no reservation, and drops all other
@@ -396,16 +403,6 @@ impl Fetcher {
                 return (bytes, has_failed);
             }
             self.with_cursors(CursorSet::release_batches);
-        }
-    }
-
-    /// Returns the result of a read that has memory for all its `bytes`.
-    fn finish_read(&self, due: &[usize], bytes: u64, allowance: ReadAllowance<'_>) -> ResponseRead {
-        self.memory_wait.set(None);
-        ResponseRead {
-            bytes,
-            ends_wait: self.with_cursors(|cursors| cursors.ends_wait(due)),
-            credit: allowance.into_credit(),
         }
     }
 

@@ -47,9 +47,9 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 const RESPONSE_RECORDS_MAX: u32 = 2_000;
 /// The longest time that a ShareFetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// How long a large batch that waits for memory holds back the other partitions. Another member can
-/// acquire it meanwhile.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a request waits for the memory of a large batch, if it has no other records. It waits
+/// once, and clients time out after 30 s.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(15);
 /// How often a waiting request checks for records that other members have released.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of consecutive attempts to acquire records of one partition. An attempt may
@@ -74,9 +74,11 @@ enum AcquireOutcome {
     Records(Vec<Bytes>, Vec<AcquiredRange>),
     /// The group has reached the end of the partition, which is at this offset.
     AtEnd(Offset),
-    /// All available records are locked, the group has reached its limit of locks, or memory is
-    /// short.
+    /// All available records are locked, or the group has reached its limit of locks.
     AllLocked,
+    /// The next batch has this size, and no memory is free for it. It is not locked, so that other
+    /// members can have it.
+    LacksMemory(u64),
 }
 
 /// The result of looking for the memory of a partition's records.
@@ -365,11 +367,13 @@ async fn acquire_or_wait(
 
     let rt = call.context.broker.runtime();
     let deadline = rt.now() + wait.min(WAIT_MAX);
+    let mut may_wait_for_memory = true;
 
     // The ACLs may change during the wait.
     while call.authorizer().authorize_group(&budget.member.0).is_ok() {
         let mut ends = Vec::new();
         let mut has_result = false;
+        let mut missing_bytes = None;
         let shares = &call.context.share_sessions;
         let partitions = shares.with(|shares| shares.rotate_partitions(budget.member));
         // A request that doesn't wait must see all that was acknowledged before it.
@@ -395,6 +399,7 @@ async fn acquire_or_wait(
                 }
                 Ok(AcquireOutcome::AtEnd(end)) => ends.push((partition, end)),
                 Ok(AcquireOutcome::AllLocked) => {}
+                Ok(AcquireOutcome::LacksMemory(bytes)) => missing_bytes = Some(bytes),
                 // The coordinator will be ready for a later round or request.
                 Err(code) if is_coordinator_pending(code) => {}
                 Err(code) => {
@@ -404,9 +409,19 @@ async fn acquire_or_wait(
             }
         }
 
-        if has_result || rt.now() >= deadline {
+        if has_result {
             return;
         }
+        if let Some(bytes) = missing_bytes
+            && std::mem::take(&mut may_wait_for_memory)
+            && budget.wait_for_memory(call, bytes).await
+        {
+            continue;
+        }
+        if rt.now() >= deadline {
+            return;
+        }
+
         // Other members have acquired the records for which this memory was reserved.
         budget.release_memory();
         wait_for_records(call, fetcher, &ends, budget.isolation(), deadline).await;
@@ -539,14 +554,7 @@ async fn acquire_from_partition(
             Coverage::Covered => {}
             Coverage::ResponseFull => break,
             Coverage::ReadLess => continue,
-            Coverage::Missing(bytes) => {
-                // Hold and lock no records while waiting, so that other members can have them.
-                drop(fetched);
-                if budget.wait_for_memory(call, bytes).await {
-                    continue;
-                }
-                break;
-            }
+            Coverage::Missing(bytes) => return Ok(AcquireOutcome::LacksMemory(bytes)),
         }
 
         let acquired = request_locks(call, partition, offset, &fetched, budget).await?;

@@ -524,8 +524,18 @@ fn a_large_batch_without_memory_holds_other_partitions_back_only_briefly() {
             assert_eq!([&rows[0].3[..], &rows[1].3[..]], [&[], &[offset][..]]);
         }
 
+        // A fetch that doesn't wait for records has no watches, and still notices them.
+        let mut immediate = request("t", id, vec![partition(1, 0), partition(0, 3)]);
+        immediate.max_wait_ms = 0;
+        let mut other_reader = node.client(0).await;
+        other_reader.send(13, &immediate).await;
+        rt.sleep(SECOND).await;
+        writer.produce("t", 0, &batch(&["small"])).await;
+        let body = other_reader.read_response::<FetchRequest>(13).await;
+        assert_eq!(told(&FetchResponse::decode(13, &body).unwrap())[1].3, [3]);
+
         // Without other records, the fetch keeps its place.
-        let poll = request("t", id, vec![partition(1, 0), partition(0, 3)]);
+        let poll = request("t", id, vec![partition(1, 0), partition(0, 4)]);
         reader.send(13, &poll).await;
         rt.sleep(5 * SECOND).await;
         drop(all_memory);

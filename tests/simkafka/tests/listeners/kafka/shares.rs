@@ -416,7 +416,11 @@ fn a_share_fetch_gets_less_while_memory_is_short_and_waits_only_for_a_large_batc
         let nothing = fetch(&mut client, "m", topic, epoch + 1).await;
         assert_eq!(nothing, Ok((none, Vec::new())));
 
-        drop(all_memory);
+        let rt = node.runtime().clone();
+        node.runtime().spawn(async move {
+            rt.sleep(Duration::from_secs(5)).await;
+            drop(all_memory);
+        });
         let large = fetch(&mut client, "m", topic, epoch + 2).await;
         assert_eq!(large, Ok((none, vec![(2, 2, 1)])));
     });
