@@ -236,6 +236,12 @@ impl HostedCoordinator {
             return refuse(CoordinatorError::Unavailable);
         }
 
+        // Otherwise an EndTxn before the next tick would commit a transaction whose batches a
+        // recovery has lost. A read is served even while the aborts could not be stored.
+        if !request.is_read_only() {
+            self.deliver_recoveries(cx);
+        }
+
         self.request_count += 1;
         let token = CoordinatorToken(self.request_count);
         self.pending_requests.insert(token, reply_to);
@@ -369,12 +375,10 @@ impl HostedCoordinator {
         }
 
         let is_due = self.is_timer_due(cx.step.now);
+        self.deliver_recoveries(cx);
         let changes = std::mem::take(&mut self.metadata_changes);
         if !changes.topics_deleted.is_empty() {
             self.step(CoordinatorEvent::TopicsDeleted(changes.topics_deleted), cx);
-        }
-        for (topic, partition) in changes.partitions_recovered {
-            self.step(CoordinatorEvent::PartitionRecovered(topic, partition), cx);
         }
         if changes.topics_changed {
             self.step(CoordinatorEvent::TopicsChanged, cx);
@@ -382,6 +386,13 @@ impl HostedCoordinator {
 
         if is_due {
             self.step(CoordinatorEvent::Tick, cx);
+        }
+    }
+
+    /// Tells the state machine of the partitions that were recovered since the last call.
+    fn deliver_recoveries(&mut self, cx: &mut CoordinatorContext<'_>) {
+        for (topic, partition) in std::mem::take(&mut self.metadata_changes.partitions_recovered) {
+            self.step(CoordinatorEvent::PartitionRecovered(topic, partition), cx);
         }
     }
 
