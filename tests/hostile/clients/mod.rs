@@ -16,4 +16,4 @@ pub(crate) use early_closer::LastRequests;
 pub(crate) use pace::{BYTES_PER_SECOND_MIN, Pace};
 pub(crate) use requests::{Protocol, Topic};
 pub(crate) use slow_client::{SlowClient, Transfer, fill_backlog};
-pub(crate) use witness::{WITNESS_WAIT_MAX, Witness};
+pub(crate) use witness::Witness;

@@ -9,9 +9,6 @@ use super::client::{Client, Network};
 use super::early_closer::await_coordinator;
 use super::requests::{Member, Protocol, Topic};
 
-/// The longest time that a request of the witness may take, whatever other clients do.
-pub(crate) const WITNESS_WAIT_MAX: Duration = Duration::from_millis(200);
-
 /// The size of a produced record. It exceeds a connection's private memory, and so needs the pools.
 const RECORD_BYTES: usize = 100_000;
 /// The size limit of a fetch. Two records fit with their batches' headers.

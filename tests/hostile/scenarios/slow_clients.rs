@@ -10,13 +10,16 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::clients::{
-    BYTES_PER_SECOND_MIN, LastRequests, Pace, Protocol, SlowClient, Topic, Transfer,
-    WITNESS_WAIT_MAX, Witness, fill_backlog,
+    BYTES_PER_SECOND_MIN, LastRequests, Pace, Protocol, SlowClient, Topic, Transfer, Witness,
+    fill_backlog,
 };
 use crate::loopback::Loopback;
 use crate::testbed::create_topic;
 use crate::{AttackPlan, AttackReport, Testbed};
 
+/// The longest time that a request of the witness may take. A shared disk can delay one flush by
+/// hundreds of milliseconds, so only the simulated runs check the aim of 0.2 s.
+const WITNESS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The slowest pace at which a client must be served to its end.
 const SLOWEST: Pace = Pace::per_second(BYTES_PER_SECOND_MIN);
 /// The size of the requests that producers send by default.

@@ -17,12 +17,13 @@ use corelog_tls::testing::TestAuthority;
 use corelog_tls::{Acceptor, Connector, TlsClientOptions, TlsServerOptions};
 
 use super::network::SimNetwork;
-use crate::clients::{
-    Network, Pace, Protocol, SlowClient, Topic, Transfer, WITNESS_WAIT_MAX, Witness,
-};
+use crate::clients::{Network, Pace, Protocol, SlowClient, Topic, Transfer, Witness};
 use crate::fixtures::node::{TestNode, check_on_cores};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// The longest time that a request of the witness may take, whatever other clients do.
+const WITNESS_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// The node's `kafka.memory_bytes`. Each crowd of slow clients would need more.
 const MEMORY_BYTES: u64 = 32 << 20;
