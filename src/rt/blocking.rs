@@ -6,6 +6,7 @@ use std::io;
 use std::thread::JoinHandle;
 
 use flume::{Sender, TrySendError};
+use futures_channel::oneshot;
 
 /// A closure for the blocking thread to run. `None` stops the thread.
 type BlockingJob = Option<Box<dyn FnOnce() + Send>>;
@@ -48,7 +49,9 @@ impl BlockingThread {
         T: Send + 'static,
         W: FnOnce() -> io::Result<T> + Send + 'static,
     {
-        let (result_sender, result) = flume::bounded(1);
+        // This channel has no lock. The woken core could preempt the thread while it holds one, and
+        // would then sleep on it.
+        let (result_sender, result) = oneshot::channel();
         let job: BlockingJob = Some(Box::new(move || {
             // The future may have been dropped.
             let _ = result_sender.send(work());
@@ -60,19 +63,24 @@ impl BlockingThread {
             Ok(()) | Err(TrySendError::Disconnected(_)) => None,
         };
 
-        let result = result.into_recv_async();
         async move {
             if let Some(send) = pending_send {
                 let _ = send.await;
             }
             match result.await {
                 Ok(result) => result,
-                Err(flume::RecvError::Disconnected) => Err(io::Error::new(
+                Err(oneshot::Canceled) => Err(io::Error::new(
                     io::ErrorKind::NotConnected,
                     "the thread for file work has ended",
                 )),
             }
         }
+    }
+
+    /// Drops a value on the thread, after all earlier jobs. If the queue is full, the caller's
+    /// thread drops it.
+    pub(crate) fn drop_in_background(&self, value: impl Send + 'static) {
+        let _ = self.jobs.try_send(Some(Box::new(move || drop(value))));
     }
 }
 

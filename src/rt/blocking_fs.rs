@@ -27,21 +27,76 @@ const PHYSICAL_BLOCK_BYTES_MAX: u32 = 16 << 10;
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Opens a file for direct I/O, and locks it if it is opened for writing. Returns the descriptor
-/// and the alignment that the file requires.
-pub(crate) fn open_direct(path: &Path, mode: OpenMode) -> io::Result<(OwnedFd, u32)> {
-    let file = OpenOptions::new()
-        .read(true)
-        .write(mode != OpenMode::Read)
-        .create_new(mode == OpenMode::CreateNew)
-        .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC)
-        .open(path)?;
+/// A file that was opened for direct I/O, with the properties of its file system.
+pub(crate) struct OpenedFile {
+    pub(crate) descriptor: OwnedFd,
+    /// The required alignment of positions and lengths, in bytes. A power of two.
+    pub(crate) alignment: u32,
+    pub(crate) access: FileAccess,
+}
+
+/// The operations for which a file is open, as far as they decide which calls may sleep.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum FileAccess {
+    Read,
+    Write,
+    /// Writes, which may sleep even if the kernel is told not to wait. ext4 updates a file's times
+    /// in its journal, and waits for that journal's commit.
+    WriteThatMaySleep,
+}
+
+/// Opens a file for direct I/O, and locks it if it is opened for writing.
+pub(crate) fn open_direct(path: &Path, mode: OpenMode) -> io::Result<OpenedFile> {
+    let open = |flags| {
+        OpenOptions::new()
+            .read(true)
+            .write(mode != OpenMode::Read)
+            .create_new(mode == OpenMode::CreateNew)
+            .custom_flags(libc::O_DIRECT | libc::O_CLOEXEC | flags)
+            .open(path)
+    };
+    // A read that updates the access time may wait for the file system's journal. Only a file's
+    // owner may turn that off, and some file systems give a new file to another user.
+    let flags = match mode {
+        OpenMode::CreateNew => 0,
+        OpenMode::Read | OpenMode::ReadWrite => libc::O_NOATIME,
+    };
+    let file = match open(flags) {
+        Err(error) if error.raw_os_error() == Some(libc::EPERM) => open(0)?,
+        opened => opened?,
+    };
 
     if mode != OpenMode::Read {
         lock_for_writing(&file)?;
     }
-    let alignment = alignment(&file)?;
-    Ok((OwnedFd::from(file), alignment))
+
+    let device = file.metadata()?.dev();
+    let access = match mode {
+        OpenMode::Read => FileAccess::Read,
+        _ if has_ext4_journal(device) => FileAccess::WriteThatMaySleep,
+        _ => FileAccess::Write,
+    };
+    Ok(OpenedFile {
+        alignment: alignment(&file, device)?,
+        descriptor: OwnedFd::from(file),
+        access,
+    })
+}
+
+/// Whether sysfs shows ext4 with a journal on this device.
+fn has_ext4_journal(device: u64) -> bool {
+    let Ok(target) = fs::read_link(sysfs_dir(device)) else {
+        return false;
+    };
+    let name = target.file_name().unwrap_or_default();
+    let journal_task = Path::new("/sys/fs/ext4").join(name).join("journal_task");
+    fs::read_to_string(journal_task).is_ok_and(|task| task.trim() != "<none>")
+}
+
+/// Returns the directory of a block device in sysfs.
+fn sysfs_dir(device: u64) -> PathBuf {
+    let name = format!("{}:{}", libc::major(device), libc::minor(device));
+    Path::new("/sys/dev/block").join(name)
 }
 
 /// Takes the exclusive lock of a file, and waits for it up to [`LOCK_WAIT_MAX`].
@@ -79,9 +134,9 @@ pub(crate) fn create_anonymous(dir: &Path, bytes: &[u8]) -> io::Result<File> {
 }
 
 /// Returns the alignment to use for direct I/O on `file`, in bytes.
-fn alignment(file: &File) -> io::Result<u32> {
+fn alignment(file: &File, device: u64) -> io::Result<u32> {
     let direct_alignment = sys::direct_io_alignment(file).unwrap_or(0);
-    let block_bytes = physical_block_bytes(file.metadata()?.dev()).unwrap_or(0);
+    let block_bytes = physical_block_bytes(device).unwrap_or(0);
     choose_alignment(direct_alignment, block_bytes)
 }
 
@@ -113,11 +168,7 @@ pub fn oversized_physical_block(path: &Path) -> Option<u32> {
 /// Reads a device's physical block size from sysfs. Returns `None` if the file system has no block
 /// device of its own, as with overlay, tmpfs or network file systems.
 fn physical_block_bytes(device: u64) -> Option<u32> {
-    let device_dir = PathBuf::from(format!(
-        "/sys/dev/block/{}:{}",
-        libc::major(device),
-        libc::minor(device)
-    ));
+    let device_dir = sysfs_dir(device);
     // A partition has no `queue` directory, but its parent disk has.
     ["queue", "../queue"].iter().find_map(|queue| {
         let text = fs::read_to_string(device_dir.join(queue).join("physical_block_size")).ok()?;

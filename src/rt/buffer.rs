@@ -5,8 +5,11 @@
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use bytes::Bytes;
+
+use crate::cache_arena::ArenaMemory;
 
 /// A byte buffer of fixed capacity, whose memory is aligned for direct I/O.
 pub struct AlignedBuf {
@@ -15,9 +18,31 @@ pub struct AlignedBuf {
     len: usize,
     /// The number of leading bytes that have ever been written. `len` never exceeds it.
     initialised: usize,
+    owner: MemoryOwner,
 }
 
-// SAFETY: the buffer owns its memory alone; no other handle to it exists.
+/// The origin of a buffer's memory, which decides how it is freed.
+enum MemoryOwner {
+    /// The buffer is a whole allocation of the heap.
+    Heap,
+    /// The buffer is a part of an allocation, which is freed with its last part.
+    SplitHeap(Arc<HeapAllocation>),
+    /// The buffer is a range of an arena, to which each part returns by itself.
+    Arena(Arc<ArenaMemory>),
+}
+
+/// An allocation of the heap that the parts of a split buffer keep alive.
+struct HeapAllocation {
+    start: NonNull<u8>,
+    capacity: usize,
+}
+
+// SAFETY: it only frees its memory, which any thread may do.
+unsafe impl Send for HeapAllocation {}
+// SAFETY: shared access doesn't touch the memory.
+unsafe impl Sync for HeapAllocation {}
+
+// SAFETY: the buffer owns its range of memory alone; no other handle to that range exists.
 unsafe impl Send for AlignedBuf {}
 // SAFETY: shared access only reads.
 unsafe impl Sync for AlignedBuf {}
@@ -62,7 +87,93 @@ impl AlignedBuf {
             capacity,
             len: 0,
             initialised: 0,
+            owner: MemoryOwner::Heap,
         }
+    }
+
+    /// Creates an empty buffer that returns its memory to `arena` when it is dropped.
+    ///
+    /// # Safety
+    /// The range must be aligned, lie in the arena's mappings, and have no other user.
+    pub(crate) unsafe fn in_arena(
+        start: NonNull<u8>,
+        capacity: usize,
+        arena: Arc<ArenaMemory>,
+    ) -> Self {
+        Self {
+            start,
+            capacity,
+            len: 0,
+            initialised: 0,
+            owner: MemoryOwner::Arena(arena),
+        }
+    }
+
+    /// Whether the buffer comes from a [`CacheArena`](crate::CacheArena).
+    pub fn is_in_arena(&self) -> bool {
+        matches!(self.owner, MemoryOwner::Arena(_))
+    }
+
+    /// Splits the first `bytes` of the capacity off as a buffer of their own, without a copy.
+    /// Either part may be empty.
+    ///
+    /// # Panics
+    /// If `bytes` exceeds the capacity, or is not a multiple of the alignment.
+    pub fn split_to(&mut self, bytes: usize) -> Self {
+        assert!(bytes <= self.capacity && bytes.is_multiple_of(Self::ALIGNMENT));
+
+        let front = Self {
+            start: self.start,
+            capacity: bytes,
+            len: self.len.min(bytes),
+            initialised: self.initialised.min(bytes),
+            owner: self.share_owner(),
+        };
+        // SAFETY: the result is within the memory or at its end, as asserted.
+        self.start = unsafe { self.start.add(bytes) };
+        self.capacity -= bytes;
+        self.len -= front.len;
+        self.initialised -= front.initialised;
+        front
+    }
+
+    /// Returns the owner for another part of this buffer's memory.
+    fn share_owner(&mut self) -> MemoryOwner {
+        match &self.owner {
+            MemoryOwner::Arena(arena) => MemoryOwner::Arena(Arc::clone(arena)),
+            MemoryOwner::SplitHeap(allocation) => MemoryOwner::SplitHeap(Arc::clone(allocation)),
+            MemoryOwner::Heap => {
+                self.owner = MemoryOwner::SplitHeap(Arc::new(HeapAllocation {
+                    start: self.start,
+                    capacity: self.capacity,
+                }));
+                self.share_owner()
+            }
+        }
+    }
+
+    /// Joins the part that follows this one in memory, and so undoes [`Self::split_to`]. The bytes
+    /// of `next` count for the length only if this part is full.
+    ///
+    /// # Panics
+    /// If `next` is not that part.
+    pub fn unsplit(&mut self, mut next: Self) {
+        let has_same_owner = match (&self.owner, &next.owner) {
+            (MemoryOwner::SplitHeap(own), MemoryOwner::SplitHeap(other)) => Arc::ptr_eq(own, other),
+            (MemoryOwner::Arena(own), MemoryOwner::Arena(other)) => Arc::ptr_eq(own, other),
+            _ => false,
+        };
+        let end = self.start.addr().get() + self.capacity;
+        assert!(has_same_owner && end == next.start.addr().get());
+
+        if self.len == self.capacity {
+            self.len += next.len;
+        }
+        if self.initialised == self.capacity {
+            self.initialised += next.initialised;
+        }
+        // Without a capacity, the drop of `next` returns no memory to an arena.
+        self.capacity += std::mem::take(&mut next.capacity);
     }
 
     fn layout(capacity: usize) -> Layout {
@@ -165,8 +276,21 @@ impl AsRef<[u8]> for AlignedBuf {
 
 impl Drop for AlignedBuf {
     fn drop(&mut self) {
-        // SAFETY: `allocate` has used this layout, and the memory is freed once.
-        unsafe { dealloc(self.start.as_ptr(), Self::layout(self.capacity)) }
+        match &self.owner {
+            // SAFETY: `allocate` has used this layout, and the memory is freed once.
+            MemoryOwner::Heap => unsafe {
+                dealloc(self.start.as_ptr(), Self::layout(self.capacity));
+            },
+            MemoryOwner::SplitHeap(_) => {}
+            MemoryOwner::Arena(arena) => arena.return_range(self.start, self.capacity),
+        }
+    }
+}
+
+impl Drop for HeapAllocation {
+    fn drop(&mut self) {
+        // SAFETY: `AlignedBuf::allocate` has used this layout, and the last part is gone.
+        unsafe { dealloc(self.start.as_ptr(), AlignedBuf::layout(self.capacity)) }
     }
 }
 
@@ -201,6 +325,32 @@ mod tests {
         buf.pad_to(5);
         buf.extend_zeros(1);
         assert_eq!(&buf[..], b"abc\0\0\0");
+    }
+
+    #[test]
+    fn parts_are_filled_separately_and_joined_in_place() {
+        let mut rest = AlignedBuf::uninitialised(3 * 4096);
+        let address = rest.as_ptr();
+        let mut joined = rest.split_to(4096);
+        let mut second = rest.split_to(4096);
+        rest.extend_from_slice(b"behind a gap");
+        second.extend_from_slice(b"abc");
+        joined.extend_from_slice(&[7; 4096]);
+
+        joined.unsplit(second);
+        joined.unsplit(rest);
+
+        assert_eq!((joined.as_ptr(), joined.capacity()), (address, 3 * 4096));
+        assert_eq!(&joined[4095..], b"\x07abc");
+    }
+
+    #[test]
+    #[should_panic(expected = "has_same_owner")]
+    fn only_neighbours_are_joined() {
+        let mut rest = AlignedBuf::uninitialised(3 * 4096);
+        let mut first = rest.split_to(4096);
+        drop(rest.split_to(4096));
+        first.unsplit(rest);
     }
 
     #[test]

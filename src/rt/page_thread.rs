@@ -3,7 +3,8 @@
 //! The first write to a huge page waits until the kernel has zeroed it, which takes milliseconds
 //! on a virtual machine. The allocator hands out memory by ascending address. So the cores report
 //! where their records lie, and this thread prepares the pages that follow. It locks no memory, and
-//! prepares none without load.
+//! prepares none without load. It also prepares the pages into which a
+//! [`CacheArena`](crate::CacheArena) grows.
 
 use std::cell::Cell;
 use std::io;
@@ -12,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
+use crate::cache_arena::PagePreparation;
 use crate::{allocator, sys};
 
 /// The size of a huge page, which is the unit of this thread's work.
@@ -22,6 +24,8 @@ const PAGES_AHEAD: usize = 4;
 const REPORT_INTERVAL_BYTES: usize = 128 << 10;
 /// The most reports that wait. If the thread is further behind, the cores have used those pages.
 const QUEUED_REPORTS_MAX: usize = 16;
+/// The most waiting requests behind which an arena adds another. The rest is left for reports.
+const QUEUED_PREPARATIONS_MAX: usize = QUEUED_REPORTS_MAX / 2;
 /// The number of pages that are remembered as reported: 8 GiB without a collision.
 const REMEMBERED_PAGES: usize = 4096;
 /// The time after which freed memory is returned, unless there was load in that time.
@@ -71,9 +75,28 @@ pub fn prepare_pages_after(records: &[u8]) {
     }
 }
 
+/// Whether the page thread runs, and has room for another preparation.
+pub(crate) fn accepts_preparation() -> bool {
+    (REPORTS.get()).is_some_and(|reports| reports.sender.len() < QUEUED_PREPARATIONS_MAX)
+}
+
+/// Passes a range of an arena to the page thread, or frees it unprepared if the queue is full.
+pub(crate) fn start_preparation(preparation: PagePreparation) {
+    if let Some(reports) = REPORTS.get() {
+        let _ = reports.sender.try_send(PageRequest::Arena(preparation));
+    }
+}
+
+/// One piece of work for the page thread.
+enum PageRequest {
+    /// Prepare this page of the heap, and those that follow it.
+    Heap(usize),
+    Arena(PagePreparation),
+}
+
 /// The reports of all cores. A page's number is its address divided by [`PAGE_BYTES`].
 struct PageReports {
-    sender: flume::Sender<usize>,
+    sender: flume::Sender<PageRequest>,
     /// The number of reports in the current period.
     count: AtomicU64,
     /// The pages that were reported in the current period, each at its number modulo the length.
@@ -82,7 +105,7 @@ struct PageReports {
 
 impl PageReports {
     /// Creates empty reports, and the receiver of their pages.
-    fn new() -> (Self, flume::Receiver<usize>) {
+    fn new() -> (Self, flume::Receiver<PageRequest>) {
         let (sender, receiver) = flume::bounded(QUEUED_REPORTS_MAX);
         let reports = Self {
             sender,
@@ -99,13 +122,13 @@ impl PageReports {
         }
 
         let recent = &self.recent_pages[page % REMEMBERED_PAGES];
-        if recent.load(Relaxed) != page && self.sender.try_send(page).is_ok() {
+        if recent.load(Relaxed) != page && self.sender.try_send(PageRequest::Heap(page)).is_ok() {
             recent.store(page, Relaxed);
         }
     }
 
     /// Runs the thread's loop.
-    fn serve(&self, reported_pages: &flume::Receiver<usize>) -> ! {
+    fn serve(&self, requests: &flume::Receiver<PageRequest>) -> ! {
         if let Err(error) = sys::give_way_to_waking_threads() {
             tracing::debug!(%error, "cannot lower the priority of the thread for pages");
         }
@@ -116,9 +139,12 @@ impl PageReports {
         loop {
             let period_end = Instant::now() + PERIOD;
             while Instant::now() < period_end
-                && let Ok(page) = reported_pages.recv_deadline(period_end)
+                && let Ok(request) = requests.recv_deadline(period_end)
             {
-                prepare_pages(page);
+                match request {
+                    PageRequest::Heap(page) => prepare_pages(page),
+                    PageRequest::Arena(preparation) => preparation.run(),
+                }
             }
 
             let has_load = self.count.swap(0, Relaxed) >= LOADED_REPORTS_MIN;

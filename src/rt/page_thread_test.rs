@@ -36,14 +36,20 @@ fn a_bounded_step_of_pages_is_prepared_and_keeps_its_content() {
 
 #[test]
 fn beyond_a_trickle_a_page_is_passed_on_once_and_a_full_queue_holds_up_no_core() {
-    let (reports, pages) = PageReports::new();
+    let (reports, requests) = PageReports::new();
+    let pages = || {
+        requests.drain().map(|request| match request {
+            PageRequest::Heap(page) => page,
+            PageRequest::Arena(_) => panic!("no arena takes part"),
+        })
+    };
     reports.add(500, TRICKLE_REPORTS_MAX);
     for page in (1..100).flat_map(|page| [page, page]) {
         reports.add(page, 1);
     }
-    assert!(pages.drain().eq(1..=QUEUED_REPORTS_MAX));
+    assert!(pages().eq(1..=QUEUED_REPORTS_MAX));
 
     reports.add(1, 1);
     reports.add(99, 1);
-    assert!(pages.drain().eq([99]));
+    assert!(pages().eq([99]));
 }

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use io_uring::{Probe, opcode};
 
-use crate::{OpenMode, blocking_fs, ring, sys};
+use crate::blocking_fs::{self, OpenedFile};
+use crate::{OpenMode, ring, sys};
 
 /// The smallest RLIMIT_MEMLOCK that glommio accepts, in bytes, even for root.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
@@ -301,7 +301,7 @@ fn is_disk_full(error: &io::Error) -> bool {
 }
 
 /// Opens an arbitrary file in `dir` for direct I/O. Returns `None` if there is no file.
-fn open_any_file(dir: &Path) -> Option<io::Result<(OwnedFd, u32)>> {
+fn open_any_file(dir: &Path) -> Option<io::Result<OpenedFile>> {
     let entries = fs::read_dir(dir).ok()?.flatten();
     let mut files = entries.filter(|e| e.file_type().is_ok_and(|kind| kind.is_file()));
     Some(blocking_fs::open_direct(

@@ -18,6 +18,7 @@ use crate::FileSystemSpace;
 
 /// The most connections that the kernel queues for a listener until they are accepted.
 const BACKLOG: libc::c_int = 1024;
+const CPU_SET_BYTES: usize = size_of::<libc::cpu_set_t>();
 /// The type that `statfs` reports for ramfs.
 const RAMFS_MAGIC: i64 = 0x8584_58f6;
 
@@ -40,9 +41,37 @@ pub(crate) fn monotonic() -> Monotonic {
 
 /// Returns the CPU time of the calling thread, including its time in the kernel.
 pub(crate) fn thread_cpu_time() -> Duration {
-    let time = read_clock(libc::CLOCK_THREAD_CPUTIME_ID);
+    read_cpu_clock(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+/// Returns the CPU time of all threads of this process, including the kernel's workers for its
+/// rings.
+pub(crate) fn process_cpu_time() -> Duration {
+    read_cpu_clock(libc::CLOCK_PROCESS_CPUTIME_ID)
+}
+
+fn read_cpu_clock(id: libc::clockid_t) -> Duration {
+    let time = read_clock(id);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+/// Returns how often the threads of this process have gone to sleep.
+pub(crate) fn process_sleep_count() -> u64 {
+    // SAFETY: the usage consists of integers, and the pointer is to a live local.
+    let usage = unsafe {
+        let mut usage: libc::rusage = zeroed();
+        libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
+        usage
+    };
+    u64::try_from(usage.ru_nvcsw).unwrap_or(0)
+}
+
+/// Returns the size of a small page of memory.
+pub(crate) fn page_bytes() -> usize {
+    // SAFETY: takes no pointers.
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    usize::try_from(bytes).expect("Linux reports its page size")
 }
 
 /// Reads the wall clock, CLOCK_REALTIME.
@@ -121,20 +150,22 @@ pub(crate) fn populate_memory(address: usize, bytes: usize) -> io::Result<()> {
     check_errno(unsafe { libc::madvise(start, bytes, libc::MADV_POPULATE_WRITE) }).map(drop)
 }
 
+/// Returns the CPUs of the main thread, which is never pinned.
+pub(crate) fn process_affinity() -> io::Result<libc::cpu_set_t> {
+    // SAFETY: a set is an array of integers, and the pointer is to a live local of that size.
+    unsafe {
+        let mut allowed: libc::cpu_set_t = zeroed();
+        let result = libc::sched_getaffinity(libc::getpid(), CPU_SET_BYTES, &raw mut allowed);
+        check_errno(result).map(|_| allowed)
+    }
+}
+
 /// Sets the calling thread's affinity to the main thread's CPUs without `avoided`. If that leaves
 /// none, it uses all of them.
 pub(crate) fn set_affinity_avoiding(avoided: &[usize]) -> io::Result<()> {
-    const CPU_SET_BYTES: usize = size_of::<libc::cpu_set_t>();
-    // SAFETY: a set is an array of integers, the pointers are to live locals of that size, and each
-    // CPU is within it.
+    let allowed = process_affinity()?;
+    // SAFETY: the pointer is to a live local of the stated size, and each CPU is within the set.
     unsafe {
-        let mut allowed: libc::cpu_set_t = zeroed();
-        check_errno(libc::sched_getaffinity(
-            libc::getpid(),
-            CPU_SET_BYTES,
-            &raw mut allowed,
-        ))?;
-
         let mut spare = allowed;
         for cpu in avoided.iter().filter(|cpu| **cpu < 8 * CPU_SET_BYTES) {
             libc::CPU_CLR(*cpu, &mut spare);

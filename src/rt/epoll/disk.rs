@@ -4,7 +4,7 @@ use std::fs::File;
 use std::future::Future;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{AlignedBuf, CommitMode};
 /// never queues behind consumers' reads or the writes of segments.
 pub(super) struct DiskPools {
     pub(super) reads: ThreadPool,
-    /// The pool for plain writes, for flushes, and for closing unlinked files.
+    /// The pool for plain writes, and for flushes.
     pub(super) writes: ThreadPool,
     /// The pool for writes that must be durable when they complete.
     pub(super) commits: ThreadPool,
@@ -26,8 +26,7 @@ pub(super) struct DiskPools {
 /// An open file whose I/O runs on the core's disk threads. Each job holds its own reference to it.
 pub(crate) struct PooledFile {
     pools: Rc<DiskPools>,
-    /// The shared file. `None` only during the drop.
-    file: Option<Arc<File>>,
+    file: Arc<File>,
 }
 
 impl DiskPools {
@@ -50,14 +49,13 @@ impl DiskPools {
 
 impl PooledFile {
     pub(super) fn new(pools: Rc<DiskPools>, file: OwnedFd) -> Self {
-        let file = Some(Arc::new(File::from(file)));
+        let file = Arc::new(File::from(file));
         Self { pools, file }
     }
 
-    fn file(&self) -> &Arc<File> {
-        self.file
-            .as_ref()
-            .expect("the file is open until it is dropped")
+    /// Returns the file, or `None` if a job still uses it. That job's thread then closes it.
+    pub(super) fn into_descriptor(self) -> Option<OwnedFd> {
+        Arc::into_inner(self.file).map(OwnedFd::from)
     }
 
     /// Runs one read on a disk thread. Returns the number of bytes read, and the buffer.
@@ -66,7 +64,7 @@ impl PooledFile {
         buf: AlignedBuf,
         cursor: IoCursor,
     ) -> impl Future<Output = (io::Result<u32>, AlignedBuf)> + use<> {
-        let file = Arc::clone(self.file());
+        let file = Arc::clone(&self.file);
         let read =
             move |buf: &mut AlignedBuf| retry_interrupted(|| syscalls::read(&file, buf, cursor));
         self.pools.reads.run(buf, read)
@@ -79,7 +77,7 @@ impl PooledFile {
         cursor: IoCursor,
         durability: WriteDurability,
     ) -> impl Future<Output = (io::Result<WriteProgress>, AlignedBuf)> + use<> {
-        let file = Arc::clone(self.file());
+        let file = Arc::clone(&self.file);
         let pool = match durability {
             WriteDurability::Written => &self.pools.writes,
             WriteDurability::Durable(_) => &self.pools.commits,
@@ -97,7 +95,7 @@ impl PooledFile {
 
     /// Runs fdatasync or fsync on a disk thread.
     pub(super) async fn flush(&self, scope: FlushScope) -> io::Result<()> {
-        let file = Arc::clone(self.file());
+        let file = Arc::clone(&self.file);
         let flushed = self.pools.writes.run((), move |_| match scope {
             FlushScope::Data => file.sync_data(),
             FlushScope::All => file.sync_all(),
@@ -108,18 +106,7 @@ impl PooledFile {
 
 impl AsFd for PooledFile {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.file().as_fd()
-    }
-}
-
-impl Drop for PooledFile {
-    /// Closes an unlinked file on a disk thread, because freeing its blocks waits for the disk. Any
-    /// other file is closed at once, because the next writer may be waiting for its lock.
-    fn drop(&mut self) {
-        let is_removed = |file: &Arc<File>| file.metadata().is_ok_and(|meta| meta.nlink() == 0);
-        if let Some(file) = self.file.take().filter(is_removed) {
-            self.pools.writes.drop_in_background(file);
-        }
+        self.file.as_fd()
     }
 }
 

@@ -92,15 +92,6 @@ impl ThreadPool {
         }
     }
 
-    /// Drops a value on one of the threads. If the pool is closed or full, the caller's thread
-    /// drops it.
-    pub(super) fn drop_in_background(&self, value: impl Send + 'static) {
-        let queue = self.shared.lock();
-        if !queue.is_closed && queue.jobs.len() < QUEUED_JOBS_MAX {
-            self.enqueue(queue, Box::new(move || drop(value)));
-        }
-    }
-
     /// Queues a job, and wakes an idle thread or starts another one.
     fn enqueue(&self, mut queue: MutexGuard<'_, JobQueue>, job: PoolJob) {
         queue.jobs.push_back(job);

@@ -111,6 +111,10 @@ impl Reactor for EpollReactor {
         Rc::new(PooledFile::new(Rc::clone(&self.disk), file))
     }
 
+    fn unregister_file(descriptor: Rc<PooledFile>) -> Option<OwnedFd> {
+        Rc::into_inner(descriptor)?.into_descriptor()
+    }
+
     fn read(
         file: &EpollFile,
         buf: AlignedBuf,

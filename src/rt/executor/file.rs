@@ -3,53 +3,80 @@
 
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::rc::Rc;
 
 use super::core_loop::ExecutorCore;
 use super::reactor::{FlushScope, IoCursor, Reactor, WriteDurability, WriteProgress};
 use crate::backend::FileBackend;
+use crate::blocking_fs::{FileAccess, OpenedFile};
 use crate::{AlignedBuf, CommitMode, sys};
 
-/// A file open for direct I/O.
-pub(crate) struct DirectFile<R: Reactor> {
+/// A file open for direct I/O. Clones share it.
+pub(crate) struct DirectFile<R: Reactor>(Rc<SharedFile<R>>);
+
+/// The state that the clones of a [`DirectFile`] share. Dropping it closes the file.
+struct SharedFile<R: Reactor> {
     core: Rc<ExecutorCore<R>>,
-    file: R::Descriptor,
+    /// The reactor's handle. `None` only during the drop.
+    descriptor: Option<R::Descriptor>,
     /// The required alignment of positions and lengths, in bytes. A power of two.
     alignment: u32,
+    access: FileAccess,
 }
 
 impl<R: Reactor> Clone for DirectFile<R> {
     fn clone(&self) -> Self {
-        Self {
-            core: Rc::clone(&self.core),
-            file: self.file.clone(),
-            alignment: self.alignment,
+        Self(Rc::clone(&self.0))
+    }
+}
+
+impl<R: Reactor> Drop for SharedFile<R> {
+    /// Closes the file, on another thread if that may wait for the disk.
+    fn drop(&mut self) {
+        // An abandoned operation may still use the file, which is then closed when that ends.
+        let Some(file) = self.descriptor.take().and_then(R::unregister_file) else {
+            return;
+        };
+
+        if sys::is_unlinked(file.as_fd()) {
+            // The last close frees and discards the file's blocks.
+            self.core.blocking_thread().drop_in_background(file);
+        } else if self.access != FileAccess::Read {
+            // A writer's close trims preallocated blocks. This thread releases the file's lock
+            // before it opens the file for the next writer.
+            self.core.opener_thread().drop_in_background(file);
         }
     }
 }
 
 impl<R: Reactor> DirectFile<R> {
-    pub(super) fn new(core: Rc<ExecutorCore<R>>, file: OwnedFd, alignment: u32) -> Self {
-        Self {
-            file: core.reactor().register_file(file),
+    pub(super) fn new(core: Rc<ExecutorCore<R>>, file: OpenedFile) -> Self {
+        Self(Rc::new(SharedFile {
+            descriptor: Some(core.reactor().register_file(file.descriptor)),
             core,
-            alignment,
-        }
+            alignment: file.alignment,
+            access: file.access,
+        }))
     }
 
     pub(crate) fn reactor(&self) -> &Rc<R> {
-        self.core.reactor()
+        self.0.core.reactor()
     }
 
     pub(crate) fn descriptor(&self) -> &R::Descriptor {
-        &self.file
+        let descriptor = self.0.descriptor.as_ref();
+        descriptor.expect("the file is open until it is dropped")
+    }
+
+    pub(crate) fn access(&self) -> FileAccess {
+        self.0.access
     }
 
     /// Panics unless a position or length is a multiple of the file's alignment.
     fn assert_aligned(&self, bytes: u64) {
         assert_eq!(
-            bytes % u64::from(self.alignment),
+            bytes % u64::from(self.0.alignment),
             0,
             "direct I/O is aligned"
         );
@@ -100,7 +127,7 @@ impl<R: Reactor> DirectFile<R> {
             };
 
             // Direct I/O cannot resume inside a block, so a partly written block is written again.
-            let aligned_count = count - count % self.alignment;
+            let aligned_count = count - count % self.0.alignment;
             if aligned_count == 0 {
                 return (Err(io::ErrorKind::WriteZero.into()), buf);
             }
@@ -110,7 +137,7 @@ impl<R: Reactor> DirectFile<R> {
         if durability == WriteDurability::Written || is_durable {
             return (Ok(()), buf);
         }
-        let flushed = R::flush(self.reactor(), &self.file, FlushScope::Data).await;
+        let flushed = R::flush(self.reactor(), self.descriptor(), FlushScope::Data).await;
         (flushed, buf)
     }
 
@@ -136,7 +163,7 @@ impl<R: Reactor> DirectFile<R> {
             }
 
             // A read that ends inside a block has reached the end of the file.
-            if !buf.len().is_multiple_of(self.alignment as usize) {
+            if !buf.len().is_multiple_of(self.0.alignment as usize) {
                 break;
             }
         }
@@ -147,16 +174,16 @@ impl<R: Reactor> DirectFile<R> {
 
 impl<R: Reactor> FileBackend for DirectFile<R> {
     fn alignment(&self) -> u32 {
-        self.alignment
+        self.0.alignment
     }
 
     fn is_unlinked(&self) -> bool {
-        sys::is_unlinked(self.file.as_fd())
+        sys::is_unlinked(self.descriptor().as_fd())
     }
 
     fn bytes(&self) -> impl Future<Output = io::Result<u64>> + 'static {
         // This doesn't block, because the kernel keeps an open file's length in memory.
-        std::future::ready(sys::file_bytes(self.file.as_fd()))
+        std::future::ready(sys::file_bytes(self.descriptor().as_fd()))
     }
 
     fn read(
@@ -181,23 +208,24 @@ impl<R: Reactor> FileBackend for DirectFile<R> {
         buf: AlignedBuf,
         position: u64,
     ) -> impl Future<Output = (io::Result<()>, AlignedBuf)> + 'static {
-        let mode = self.core.options().commit;
+        let mode = self.0.core.options().commit;
         self.commit_with_mode(mode, buf, position)
     }
 
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        async move { R::flush(this.core.reactor(), &this.file, FlushScope::Data).await }
+        async move { R::flush(this.reactor(), this.descriptor(), FlushScope::Data).await }
     }
 
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static {
         let this = self.clone();
-        async move { R::flush(this.core.reactor(), &this.file, FlushScope::All).await }
+        async move { R::flush(this.reactor(), this.descriptor(), FlushScope::All).await }
     }
 
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
-        let file = self.file.as_fd().try_clone_to_owned();
-        self.core
+        let file = self.descriptor().as_fd().try_clone_to_owned();
+        self.0
+            .core
             .blocking_thread()
             .run(move || std::fs::File::from(file?).set_len(bytes))
     }

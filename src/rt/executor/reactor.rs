@@ -60,6 +60,8 @@ pub(crate) trait Reactor: Sized + 'static {
 
     /// Takes ownership of an open file, and returns the reactor's handle for it.
     fn register_file(&self, file: OwnedFd) -> Self::Descriptor;
+    /// Returns the file of a handle, or `None` if an operation still uses it.
+    fn unregister_file(descriptor: Self::Descriptor) -> Option<OwnedFd>;
     /// Makes one read into `buf`, from the cursor up to the capacity. The buffer then ends after
     /// the bytes that were read. Returns their number, which is 0 at the end of the file.
     fn read(

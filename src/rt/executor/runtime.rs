@@ -142,10 +142,7 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
         };
         let opened = thread.run(move || blocking_fs::open_direct(&path, mode));
 
-        async move {
-            let (file, alignment) = opened.await?;
-            Ok(DirectFile::new(core, file, alignment))
-        }
+        async move { Ok(DirectFile::new(core, opened.await?)) }
     }
 
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>> + 'static {

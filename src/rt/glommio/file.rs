@@ -41,7 +41,8 @@ pub(super) fn open(
 ) -> impl Future<Output = io::Result<GlommioFile>> + 'static {
     let job_path = path.clone();
     let opened = core.run_blocking(move || {
-        let (std_file, alignment) = blocking_fs::open_direct(&job_path, mode)?;
+        let opened = blocking_fs::open_direct(&job_path, mode)?;
+        let (std_file, alignment) = (opened.descriptor, opened.alignment);
         let std_file = fs::File::from(std_file);
         let device = std_file.metadata()?.dev();
         Ok((std_file, alignment, device))

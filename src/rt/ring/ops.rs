@@ -10,12 +10,14 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::rc::Rc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use io_uring::{cqueue, opcode, types};
+use io_uring::{cqueue, opcode, squeue, types};
 
 use super::driver::{RingDriver, RingOp};
+use super::runtime::RingFile;
 use super::slot::{OpCompletion, OpMemory};
 use super::state::SubmissionChain;
 use crate::AlignedBuf;
+use crate::blocking_fs::FileAccess;
 use crate::executor::{FlushScope, IoCursor};
 use crate::send_parts::SendParts;
 use crate::sys::RawSocketAddr;
@@ -78,7 +80,7 @@ pub(super) async fn read(
 
 /// Builds the submission entry that writes `buf` from the cursor on, with these `RWF_*` flags.
 fn write_entry(
-    file: &Rc<OwnedFd>,
+    file: &RingFile,
     buf: &mut AlignedBuf,
     cursor: IoCursor,
     flags: i32,
@@ -88,10 +90,16 @@ fn write_entry(
     // SAFETY: inside the buffer's allocation, as asserted.
     let start = unsafe { buf.as_mut_ptr().add(cursor.buffer_start) };
 
-    opcode::Write::new(types::Fd(file.as_raw_fd()), start, count as u32)
+    let descriptor = types::Fd(file.descriptor().as_raw_fd());
+    let entry = opcode::Write::new(descriptor, start, count as u32)
         .offset(cursor.file_position)
         .rw_flags(flags)
-        .build()
+        .build();
+    if file.access() == FileAccess::WriteThatMaySleep {
+        // A worker of the kernel starts the write, and sleeps in place of the core.
+        return entry.flags(squeue::Flags::ASYNC);
+    }
+    entry
 }
 
 /// Whether a write uses `RWF_DSYNC`, and so is durable without a separate flush.
@@ -103,8 +111,7 @@ pub(super) enum WriteMode {
 
 /// Makes one write of `buf` from the cursor on. Returns the number of bytes written.
 pub(super) async fn write(
-    driver: &Rc<RingDriver>,
-    file: &Rc<OwnedFd>,
+    file: &RingFile,
     mut buf: AlignedBuf,
     cursor: IoCursor,
     mode: WriteMode,
@@ -117,8 +124,8 @@ pub(super) async fn write(
 
     // SAFETY: the entry points into the buffer's heap memory, which the slot owns.
     let op = unsafe {
-        driver.submit(
-            file,
+        file.reactor().submit(
+            file.descriptor(),
             OpMemory::FileBuffer(buf),
             SubmissionChain::Single(entry),
         )
@@ -142,21 +149,20 @@ pub(super) struct LinkedWriteResults {
 /// Makes one write of `buf` from the cursor on, linked to an fdatasync that starts only if all of
 /// it is written.
 pub(super) async fn write_and_flush(
-    driver: &Rc<RingDriver>,
-    file: &Rc<OwnedFd>,
+    file: &RingFile,
     mut buf: AlignedBuf,
     cursor: IoCursor,
 ) -> (LinkedWriteResults, AlignedBuf) {
     let write = write_entry(file, &mut buf, cursor, 0);
-    let flush = opcode::Fsync::new(types::Fd(file.as_raw_fd()))
+    let flush = opcode::Fsync::new(types::Fd(file.descriptor().as_raw_fd()))
         .flags(types::FsyncFlags::DATASYNC)
         .build();
 
     // SAFETY: the write points into the buffer's heap memory, which the slot owns. The flush has no
     // pointers.
     let op = unsafe {
-        driver.submit(
-            file,
+        file.reactor().submit(
+            file.descriptor(),
             OpMemory::FileBuffer(buf),
             SubmissionChain::Linked(write, flush),
         )

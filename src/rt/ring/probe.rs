@@ -1,4 +1,4 @@
-//! Measures which commit mode is faster on a disk.
+//! Measures which commit mode costs less on a disk: in latency, CPU time and wake-ups.
 
 use std::io;
 use std::path::Path;
@@ -9,15 +9,21 @@ use corelog_base::CoreId;
 
 use super::runtime::{RingFile, RingRuntime, start};
 use crate::backend::{FileBackend, RuntimeBackend};
-use crate::{AlignedBuf, CommitMode, CorePlan, OpenMode, RuntimeOptions};
+use crate::{AlignedBuf, CommitMode, CorePlan, OpenMode, RuntimeOptions, sys};
 
 /// How long the probe measures, not counting the creation of its file.
 const PROBE_DURATION: Duration = Duration::from_millis(20);
 const PROBE_FILE_BYTES: usize = 256 * 1024;
 const PROBE_FILE_NAME: &str = ".commit-probe";
+/// The cost that is added for each wake-up of a thread. On a busy machine, each of them may have to
+/// wait for a CPU, which a probe on an idle machine doesn't see.
+const WAKE_UP_COST: Duration = Duration::from_micros(10);
+/// The share of DSYNC's cost below which the linked flush is chosen. Smaller differences are noise,
+/// and the linked flush always takes a further thread.
+const LINKED_COST_SHARE_MAX: f64 = 0.9;
 
 /// Measures both commit modes for about 20 ms on a prewritten file in `dir`, and returns the
-/// faster. The linked flush wins a tie. The file is removed afterwards.
+/// cheaper. The DSYNC write wins a tie. The file is removed afterwards.
 ///
 /// This blocks the calling thread. It is meant for startup and the command line, before the cores
 /// run.
@@ -49,7 +55,7 @@ pub fn probe_commit_mode(dir: &Path) -> io::Result<CommitMode> {
     std::mem::replace(&mut result, Err(io::ErrorKind::Interrupted.into()))
 }
 
-/// Creates the file at `path`, and returns the commit mode with the lower median latency on it.
+/// Creates the file at `path`, and returns the commit mode with the lower median cost on it.
 async fn measure_commit_modes(rt: &RingRuntime, path: &Path) -> io::Result<CommitMode> {
     // A crash may have left the probe file behind.
     let _ = rt.remove_file(path).await;
@@ -69,13 +75,13 @@ async fn measure_commit_modes(rt: &RingRuntime, path: &Path) -> io::Result<Commi
     // Alternate the modes, so that other load on the machine affects both. Each is measured at
     // least once.
     while linked.is_empty() || rt.now().since(started_at) < PROBE_DURATION {
-        for (mode, latencies) in [
+        for (mode, costs) in [
             (CommitMode::LinkedFlush, &mut linked),
             (CommitMode::Dsync, &mut dsync),
         ] {
-            let latency;
-            (latency, buf) = time_commit(rt, &file, mode, buf, position).await?;
-            latencies.push(latency);
+            let cost;
+            (cost, buf) = measure_commit(rt, &file, mode, buf, position).await?;
+            costs.push(cost);
         }
         position = (position + buf.len() as u64) % PROBE_FILE_BYTES as u64;
     }
@@ -83,30 +89,38 @@ async fn measure_commit_modes(rt: &RingRuntime, path: &Path) -> io::Result<Commi
     let linked = median(linked);
     let dsync = median(dsync);
     tracing::debug!(?linked, ?dsync, "measured the commit modes");
-    Ok(if dsync < linked {
-        CommitMode::Dsync
-    } else {
-        CommitMode::LinkedFlush
-    })
+    if linked < dsync.mul_f64(LINKED_COST_SHARE_MAX) {
+        return Ok(CommitMode::LinkedFlush);
+    }
+    Ok(CommitMode::Dsync)
 }
 
-/// Commits `buf` once in `mode`, and returns the latency together with the buffer.
-async fn time_commit(
+/// Commits `buf` once in `mode`, and returns the cost together with the buffer. The cost is the sum
+/// of the latency, the process's CPU time, and [`WAKE_UP_COST`] per wake-up.
+async fn measure_commit(
     rt: &RingRuntime,
     file: &RingFile,
     mode: CommitMode,
     buf: AlignedBuf,
     position: u64,
 ) -> io::Result<(Duration, AlignedBuf)> {
+    let sleep_count_before = sys::process_sleep_count();
+    let cpu_time_before = sys::process_cpu_time();
     let started_at = rt.now();
+
     let (result, buf) = file.commit_with_mode(mode, buf, position).await;
     result?;
-    Ok((rt.now().since(started_at), buf))
+
+    let latency = rt.now().since(started_at);
+    let cpu_time = sys::process_cpu_time().saturating_sub(cpu_time_before);
+    let wake_up_count = sys::process_sleep_count().saturating_sub(sleep_count_before);
+    let wake_up_cost = WAKE_UP_COST.mul_f64(wake_up_count as f64);
+    Ok((latency + cpu_time + wake_up_cost, buf))
 }
 
-fn median(mut latencies: Vec<Duration>) -> Duration {
-    latencies.sort_unstable();
-    latencies[latencies.len() / 2]
+fn median(mut costs: Vec<Duration>) -> Duration {
+    costs.sort_unstable();
+    costs[costs.len() / 2]
 }
 
 #[cfg(test)]

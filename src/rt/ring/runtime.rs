@@ -120,6 +120,10 @@ impl Reactor for RingDriver {
         Rc::new(file)
     }
 
+    fn unregister_file(descriptor: Rc<OwnedFd>) -> Option<OwnedFd> {
+        Rc::into_inner(descriptor)
+    }
+
     fn read(
         file: &RingFile,
         buf: AlignedBuf,
@@ -134,19 +138,17 @@ impl Reactor for RingDriver {
         cursor: IoCursor,
         durability: WriteDurability,
     ) -> (io::Result<WriteProgress>, AlignedBuf) {
-        let driver = file.reactor();
-        let file = file.descriptor();
         match durability {
             WriteDurability::Written => {
-                let (result, buf) = ops::write(driver, file, buf, cursor, WriteMode::Plain).await;
+                let (result, buf) = ops::write(file, buf, cursor, WriteMode::Plain).await;
                 (result.map(WriteProgress::Written), buf)
             }
             WriteDurability::Durable(CommitMode::Dsync) => {
-                let (result, buf) = ops::write(driver, file, buf, cursor, WriteMode::Dsync).await;
+                let (result, buf) = ops::write(file, buf, cursor, WriteMode::Dsync).await;
                 (result.map(WriteProgress::Durable), buf)
             }
             WriteDurability::Durable(CommitMode::LinkedFlush) => {
-                let (results, buf) = ops::write_and_flush(driver, file, buf, cursor).await;
+                let (results, buf) = ops::write_and_flush(file, buf, cursor).await;
                 let progress = match (results.written, results.flushed) {
                     (Err(error), _) => Err(error),
                     // The flush also covers the earlier writes of this buffer.

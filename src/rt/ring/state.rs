@@ -75,6 +75,11 @@ pub(crate) fn build_ring() -> io::Result<IoUring> {
                 let _ = ring
                     .submitter()
                     .register_iowq_max_workers(&mut [crate::CONCURRENT_WRITES_MAX as u32, 0]);
+                // By default, the workers may run outside the process's CPUs, or only on the CPU of
+                // their pinned core. There a flush waits until the core has nothing to do.
+                if let Ok(cpus) = crate::sys::process_affinity() {
+                    let _ = ring.submitter().register_iowq_aff(&cpus);
+                }
                 return Ok(ring);
             }
             // An older kernel returns EINVAL for an unknown flag.
