@@ -1,7 +1,14 @@
 //! The five compression codecs of a batch. Each enforces a limit on the size of its decompressed
 //! output.
 
+use std::cell::Cell;
+
 use crate::{Error, ErrorKind, gzip, lz4, snappy, zstandard};
+
+thread_local! {
+    /// The buffer of the thread's last [`inspect_decompressed`], of at most 1 MiB.
+    static SPARE_OUTPUT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// How the records of a batch are compressed. The numbers are Kafka's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -91,14 +98,34 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> Vec<u8> {
 /// [`ErrorKind::Codec`] if the input is invalid for this codec, and [`ErrorKind::TooLarge`] if the
 /// output exceeds the limit.
 pub fn decompress_capped(codec: Codec, bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    match codec {
-        Codec::None if bytes.len() > bytes_max => Err(too_large()),
-        Codec::None => Ok(bytes.to_vec()),
-        Codec::Gzip => gzip::decompress(bytes, bytes_max),
-        Codec::Snappy => snappy::decompress(bytes, bytes_max),
-        Codec::Lz4 => lz4::decompress(bytes, bytes_max),
-        Codec::Zstd => zstandard::decompress(bytes, bytes_max),
+    if codec == Codec::Zstd {
+        return zstandard::decompress(bytes, bytes_max);
     }
+
+    let mut output = CappedOutput::new(Vec::new(), bytes, bytes_max);
+    output.decompress(codec, bytes)?;
+    Ok(output.finish())
+}
+
+/// Decompresses like [`decompress_capped`], and passes the output to `inspect`. It reuses the
+/// thread's buffer, which is in the CPU's cache and needs no clearing.
+pub(crate) fn inspect_decompressed<T>(
+    codec: Codec,
+    bytes: &[u8],
+    bytes_max: usize,
+    inspect: impl FnOnce(&[u8]) -> Result<T, Error>,
+) -> Result<T, Error> {
+    // zstd clears no buffer, and needs one for its entire output from the start.
+    if codec == Codec::Zstd {
+        return inspect(&zstandard::decompress(bytes, bytes_max)?);
+    }
+
+    let mut output = CappedOutput::new(SPARE_OUTPUT.take(), bytes, bytes_max);
+    let result = (output.decompress(codec, bytes)).and_then(|()| inspect(output.written_since(0)));
+    if output.buffer.capacity() <= DOUBLING_BYTES_MAX {
+        SPARE_OUTPUT.set(output.buffer);
+    }
+    result
 }
 
 /// Returns the error for decompressed output that exceeds its limit.
@@ -136,68 +163,116 @@ pub(crate) fn shrink_if_oversized(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// A buffer for decompressed bytes, whose capacity never exceeds a limit.
+/// A buffer for decompressed bytes, which never grows beyond a limit.
 pub(crate) struct CappedOutput {
-    bytes: Vec<u8>,
+    /// The output, followed by zeros or by earlier output.
+    buffer: Vec<u8>,
+    len: usize,
     bytes_max: usize,
 }
 
 impl CappedOutput {
-    /// Creates a buffer with room for the usual output of `input`, so that it rarely has to be
-    /// copied into a larger one.
-    pub(crate) fn for_input(input: &[u8], bytes_max: usize) -> Self {
+    /// Creates an empty output in `buffer`, with room for the usual output of `input`. So it rarely
+    /// has to be copied into a larger one.
+    fn new(mut buffer: Vec<u8>, input: &[u8], bytes_max: usize) -> Self {
         let usual_bytes = input.len().saturating_mul(USUAL_COMPRESSION_RATIO_MAX);
+        let capacity = usual_bytes.min(DOUBLING_BYTES_MAX).next_power_of_two();
+        let capacity = capacity.min(bytes_max);
+        if buffer.capacity() < capacity {
+            buffer = Vec::with_capacity(capacity);
+        }
+
         Self {
-            bytes: Vec::with_capacity(
-                usual_bytes
-                    .min(DOUBLING_BYTES_MAX)
-                    .next_power_of_two()
-                    .min(bytes_max),
-            ),
+            buffer,
+            len: 0,
             bytes_max,
+        }
+    }
+
+    /// Appends the output of a codec other than zstd.
+    fn decompress(&mut self, codec: Codec, bytes: &[u8]) -> Result<(), Error> {
+        match codec {
+            Codec::None => (self.extend(bytes.len())).map(|(_, new)| new.copy_from_slice(bytes)),
+            Codec::Gzip => gzip::decompress(bytes, self),
+            Codec::Snappy => snappy::decompress(bytes, self),
+            Codec::Lz4 => lz4::decompress(bytes, self),
+            Codec::Zstd => unreachable!("zstd allocates its own output"),
         }
     }
 
     /// Returns how many more bytes fit within the limit.
     pub(crate) fn remaining(&self) -> usize {
-        self.bytes_max - self.bytes.len()
+        self.bytes_max - self.len
     }
 
-    /// Appends `count` zeros, and returns the earlier bytes and the new ones. Fails if that exceeds
+    /// Appends `count` bytes, and returns the earlier bytes and the new ones. Fails if that exceeds
     /// the limit.
-    pub(crate) fn extend_zeroed(&mut self, count: usize) -> Result<(&[u8], &mut [u8]), Error> {
+    ///
+    /// The new bytes may be left from another batch. The caller must overwrite or discard them.
+    pub(crate) fn extend(&mut self, count: usize) -> Result<(&[u8], &mut [u8]), Error> {
         if count > self.remaining() {
             return Err(too_large());
         }
 
-        let old_len = self.bytes.len();
-        let new_len = old_len + count;
-        if new_len > self.bytes.capacity() {
-            let capacity = next_capacity(self.bytes.capacity(), self.bytes_max);
-            self.bytes.reserve_exact(capacity.max(new_len) - old_len);
+        let old_len = self.len;
+        self.len += count;
+        if self.len > self.buffer.capacity() {
+            let capacity = next_capacity(self.buffer.capacity(), self.bytes_max).max(self.len);
+            self.buffer.reserve_exact(capacity - self.buffer.len());
+        }
+        if self.len > self.buffer.len() {
+            self.buffer.resize(self.len, 0);
         }
 
-        self.bytes.resize(new_len, 0);
-        let (before, new) = self.bytes.split_at_mut(old_len);
-        Ok((before, new))
+        let (before, after) = self.buffer.split_at_mut(old_len);
+        Ok((before, after.split_at_mut(count).0))
     }
 
     /// Removes the last `count` bytes.
     pub(crate) fn discard_last(&mut self, count: usize) {
-        self.bytes.truncate(self.bytes.len().saturating_sub(count));
+        self.len = self.len.saturating_sub(count);
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
+        self.len
     }
 
     /// Returns the output from position `from` on.
     pub(crate) fn written_since(&self, from: usize) -> &[u8] {
-        self.bytes.get(from..).unwrap_or_default()
+        self.buffer.get(from..self.len).unwrap_or_default()
     }
 
     /// Returns the output, without excessive spare capacity.
-    pub(crate) fn finish(self) -> Vec<u8> {
-        shrink_if_oversized(self.bytes)
+    fn finish(mut self) -> Vec<u8> {
+        self.buffer.truncate(self.len);
+        shrink_if_oversized(self.buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reused_buffer_shows_nothing_of_an_earlier_batch() {
+        let inspect = |codec, input: &[u8], bytes_max| {
+            let output = inspect_decompressed(codec, input, bytes_max, |bytes| Ok(bytes.to_vec()));
+            output.map_err(|error| error.kind)
+        };
+
+        for codec in Codec::ALL {
+            for plain in [vec![b'x'; 200_000], b"abc".repeat(100), vec![1]] {
+                let input = compress(codec, &plain);
+                assert_eq!(inspect(codec, &input, plain.len()).as_ref(), Ok(&plain));
+                let refused = inspect(codec, &input, plain.len() - 1);
+                assert_eq!(refused, Err(ErrorKind::TooLarge), "{codec}");
+            }
+        }
+
+        // One literal, then a match at distance 0, which would leave the buffer's bytes in place.
+        let block = [0x14, b'a', 0, 0, 0x50, b'b', b'c', b'd', b'e', b'f'];
+        let mut frame = compress(Codec::Lz4, b"");
+        frame.splice(7..7, [10, 0, 0, 0].into_iter().chain(block));
+        assert_eq!(inspect(Codec::Lz4, &frame, 1 << 20), Err(ErrorKind::Codec));
     }
 }

@@ -39,14 +39,13 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
         .expect("writing to memory does not fail")
 }
 
-/// Decompresses all gzip members to at most `bytes_max` bytes, and checks their CRCs and sizes.
-pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = CappedOutput::for_input(bytes, bytes_max);
+/// Decompresses all gzip members into `output`, and checks their CRCs and sizes.
+pub(crate) fn decompress(bytes: &[u8], output: &mut CappedOutput) -> Result<(), Error> {
     let mut cursor = Cursor::new(bytes);
     loop {
         skip_header(&mut cursor)?;
         let start = output.len();
-        INFLATER.with_borrow_mut(|inflater| inflate(inflater, &mut cursor, &mut output))?;
+        INFLATER.with_borrow_mut(|inflater| inflate(inflater, &mut cursor, output))?;
 
         let mut crc = Crc::new();
         crc.update(output.written_since(start));
@@ -57,7 +56,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         }
 
         if cursor.remaining() == 0 {
-            return Ok(output.finish());
+            return Ok(());
         }
     }
 }
@@ -117,7 +116,7 @@ fn inflate(
         let mut overflow = [0];
         let chunk = match chunk_bytes {
             0 => &mut overflow[..],
-            _ => output.extend_zeroed(chunk_bytes)?.1,
+            _ => output.extend(chunk_bytes)?.1,
         };
         let status = inflater.decompress(unread(cursor), chunk, FlushDecompress::None);
         let status = status.map_err(|_| invalid_gzip())?;
@@ -161,6 +160,10 @@ fn invalid_gzip() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
+        crate::decompress_capped(crate::Codec::Gzip, bytes, bytes_max)
+    }
 
     /// Builds a gzip member with these flags and optional header fields.
     fn member(flags: u8, fields: &[u8], text: &[u8]) -> Vec<u8> {

@@ -78,14 +78,13 @@ fn header_checksum(descriptor: &[u8]) -> u8 {
     second
 }
 
-/// Decompresses one or more frames to at most `bytes_max` bytes. Skippable frames are ignored.
-pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = CappedOutput::for_input(bytes, bytes_max);
+/// Decompresses one or more frames into `output`. Skippable frames are ignored.
+pub(crate) fn decompress(bytes: &[u8], output: &mut CappedOutput) -> Result<(), Error> {
     let mut cursor = Cursor::new(bytes);
     loop {
         let magic = u32::from_le_bytes(read_array(&mut cursor)?);
         if magic == MAGIC {
-            decompress_frame(&mut cursor, &mut output)?;
+            decompress_frame(&mut cursor, output)?;
         } else if magic & !0xf == SKIPPABLE_MAGIC {
             let length = u32::from_le_bytes(read_array(&mut cursor)?);
             read_slice(&mut cursor, length)?;
@@ -94,7 +93,7 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
         }
 
         if cursor.remaining() == 0 {
-            return Ok(output.finish());
+            return Ok(());
         }
     }
 }
@@ -119,7 +118,7 @@ fn decompress_frame(cursor: &mut Cursor<'_>, output: &mut CappedOutput) -> Resul
         }
 
         if length & UNCOMPRESSED_BIT != 0 {
-            output.extend_zeroed(data.len())?.1.copy_from_slice(data);
+            output.extend(data.len())?.1.copy_from_slice(data);
         } else {
             let history_from = if frame.has_flag(FLAG_INDEPENDENT) {
                 output.len()
@@ -204,7 +203,7 @@ fn decompress_block(
     // Bound the buffer by the input's size too, so that a tiny block can't allocate megabytes.
     let bound = block_bytes_max.min(data.len().saturating_mul(COMPRESSION_RATIO_MAX));
     let capacity = bound.min(output.remaining());
-    let (before, new) = output.extend_zeroed(capacity)?;
+    let (before, new) = output.extend(capacity)?;
     let history = before.get(history_from..).unwrap_or_default();
 
     let decoded = if history.is_empty() {

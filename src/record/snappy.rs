@@ -39,14 +39,12 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Decompresses raw or xerial-framed snappy to at most `bytes_max` bytes.
-pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let mut output = CappedOutput::for_input(bytes, bytes_max);
+/// Decompresses raw or xerial-framed snappy into `output`.
+pub(crate) fn decompress(bytes: &[u8], output: &mut CappedOutput) -> Result<(), Error> {
     let mut cursor = Cursor::new(bytes);
     if cursor.array::<8>() != Ok(XERIAL_MAGIC) {
         // Without the magic, the entire input is one raw block.
-        decompress_block(bytes, &mut output)?;
-        return Ok(output.finish());
+        return decompress_block(bytes, output);
     }
 
     cursor
@@ -55,13 +53,10 @@ pub(crate) fn decompress(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Erro
     while cursor.remaining() > 0 {
         let length = u32::from_be_bytes(cursor.array().map_err(|_| invalid_snappy())?);
         let length = usize::try_from(length).map_err(|_| invalid_snappy())?;
-        decompress_block(
-            cursor.take(length).map_err(|_| invalid_snappy())?,
-            &mut output,
-        )?;
+        decompress_block(cursor.take(length).map_err(|_| invalid_snappy())?, output)?;
     }
 
-    Ok(output.finish())
+    Ok(())
 }
 
 /// Decompresses one raw snappy block. Its declared size is checked before any memory is allocated.
@@ -74,7 +69,7 @@ fn decompress_block(bytes: &[u8], output: &mut CappedOutput) -> Result<(), Error
         return Err(invalid_snappy());
     }
 
-    let (_, new) = output.extend_zeroed(declared)?;
+    let (_, new) = output.extend(declared)?;
     let count = Decoder::new()
         .decompress(bytes, new)
         .map_err(|_| invalid_snappy())?;

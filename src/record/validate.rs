@@ -2,8 +2,9 @@
 
 use corelog_base::{ProducerId, TimestampMs, crc32c};
 
+use crate::codec::inspect_decompressed;
 use crate::header::ATTRIBUTES_POSITION;
-use crate::records::decompress_section;
+use crate::records::{decompress_section, raw_section};
 use crate::{BatchHeader, Codec, Error, ErrorKind, Record, RecordIter};
 
 /// The requirements of a topic on the batches of producers.
@@ -91,16 +92,29 @@ pub fn validate_produced_batch(
         return Ok(header);
     }
 
-    let section = decompress_section(&header, batch, policy.decompressed_bytes_max)?;
+    let raw = raw_section(&header, batch)?;
+    let check = |section: &[u8]| check_records(&header, section, policy);
+    header.max_timestamp = match codec {
+        Codec::None => check(raw)?,
+        _ => inspect_decompressed(codec, raw, policy.decompressed_bytes_max, check)?,
+    };
+    Ok(header)
+}
+
+/// Checks each record in the uncompressed `section` of a batch, and returns their largest
+/// timestamp.
+fn check_records(
+    header: &BatchHeader,
+    section: &[u8],
+    policy: &ValidationPolicy,
+) -> Result<TimestampMs, Error> {
     let mut latest = TimestampMs::NONE;
-    for (index, record) in (0u32..).zip(RecordIter::new(&header, &section)) {
+    for (index, record) in (0u32..).zip(RecordIter::new(header, section)) {
         let record = record?;
         check_record(&record, policy).map_err(|error| error.for_record(index))?;
         latest = latest.max(record.timestamp);
     }
-
-    header.max_timestamp = latest;
-    Ok(header)
+    Ok(latest)
 }
 
 /// Returns an error for each record that [`validate_produced_batch`] would refuse, so that clients
