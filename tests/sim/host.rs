@@ -169,6 +169,14 @@ impl Host {
             .with(|world| world.host(self.index).wall_skew_ms = skew_ms);
     }
 
+    /// Sets whether the cores report all of their time as busy. Simulated work takes no time, so
+    /// they otherwise report none.
+    pub fn report_busy_cores(&self, is_busy: bool) {
+        self.sim
+            .0
+            .with(|world| world.host(self.index).reports_busy_cores = is_busy);
+    }
+
     /// Sets whether the process is out of file descriptors. While it is, connect, listen and accept
     /// fail with EMFILE.
     pub fn exhaust_descriptors(&self, exhausted: bool) {

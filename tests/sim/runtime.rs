@@ -186,6 +186,13 @@ impl RuntimeBackend for SimRuntime {
         })
     }
 
+    fn busy_time(&self) -> Duration {
+        if (self.sim.0).with(|world| world.host(self.host).reports_busy_cores) {
+            return self.now().since(Monotonic::default());
+        }
+        Duration::ZERO
+    }
+
     fn random(&self) -> u64 {
         self.sim.0.with(|world| world.random.next_u64())
     }

@@ -150,6 +150,8 @@ pub(crate) struct HostState {
     /// The disk operations in flight, by id.
     pub(crate) in_flight: BTreeMap<u64, InFlightRequest>,
     pub(crate) wall_skew_ms: i64,
+    /// Whether the cores report all of their time as busy, instead of none.
+    pub(crate) reports_busy_cores: bool,
     /// The monotonic clock, unless it shows the simulated time.
     pub(crate) clock: Option<HostClock>,
     /// Whether connect, listen and accept fail with EMFILE.
@@ -242,6 +244,7 @@ impl World {
             disk: Disk::default(),
             in_flight: BTreeMap::new(),
             wall_skew_ms: 0,
+            reports_busy_cores: false,
             clock: None,
             descriptors_exhausted: false,
             lost_power: false,

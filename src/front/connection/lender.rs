@@ -1,8 +1,9 @@
 //! Lends the checks of large compressed batches to other cores.
 //!
 //! Decompression is most of the work for such a batch, and needs nothing of the connection. A core
-//! lends a check if the connection is busy, and another core has much less to check for its own
-//! connections. Cores report that amount in their replies, so they share no state.
+//! lends a check if it is short of time, the connection is busy, and another core has much less to
+//! check for its own connections. Cores report that amount in their replies, so they share no
+//! state.
 
 use std::time::Duration;
 
@@ -29,6 +30,11 @@ const DEMAND_RATIO_MIN: u64 = 4;
 /// How long a core's reported demand is valid. Afterwards the core gets a check again, and its
 /// reply reports the current demand.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
+/// The share of its time for which a core must work before it lends. A lent check costs a copy and
+/// two wake-ups, which buy nothing while the core has time for the check.
+const LOADED_SHARE_MIN: f64 = 0.7;
+/// The shortest time over which that share is measured.
+const LOAD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A core's handle for lending checks to the other cores. Clones share the state.
 #[derive(Clone)]
@@ -62,6 +68,7 @@ pub(super) struct LendingState {
     core: CoreId,
     /// The large compressed batches that this core's connections have sent, lent or not.
     demand: RecentBytes,
+    load: CoreLoad,
     /// The view of each core, indexed by its id. The entry for this core is unused.
     borrowers: Vec<Borrower>,
     /// The index of the core that got the last check. The search for the next one starts after it.
@@ -69,6 +76,18 @@ pub(super) struct LendingState {
     /// The number of unanswered checks on all cores.
     unanswered: u64,
     pub(super) counters: LendingCounters,
+}
+
+/// Measures whether a core would be short of time if it lent no checks.
+#[derive(Default)]
+struct CoreLoad {
+    interval_start: Monotonic,
+    /// The core's busy time at that start.
+    busy_time: Duration,
+    /// The time that its checks have taken on other cores since then.
+    lent_time: Duration,
+    /// The result of the previous interval.
+    is_loaded: bool,
 }
 
 /// A lender's view of one other core.
@@ -111,9 +130,12 @@ impl CheckLender {
         let is_busy = recent.at(now) >= BUSY_BYTES_MIN;
         recent.add(now, bytes);
         session.large_batches().set(recent);
-        lending.with(|lending| lending.demand.add(now, bytes));
+        let is_loaded = lending.with(|lending| {
+            lending.demand.add(now, bytes);
+            lending.load.update(now, || rt.busy_time())
+        });
         // A request quota could charge a lent check only after many more requests have started.
-        if !is_busy || session.account().has_quota(QuotaKind::Request) {
+        if !is_loaded || !is_busy || session.account().has_quota(QuotaKind::Request) {
             return None;
         }
 
@@ -124,7 +146,10 @@ impl CheckLender {
         let job = move |context: &JobContext| run_borrowed_check(context, || check(&batch));
         mesh.call(core, job, move |reply: CheckReply<T>| {
             drop(credit);
-            lending.with(|lending| lending.record_reply(core, rt.now(), reply.demand_bytes));
+            lending.with(|lending| {
+                lending.load.lent_time += reply.elapsed;
+                lending.record_reply(core, rt.now(), reply.demand_bytes);
+            });
             // The request is gone if the node has given it up.
             drop(sender.send((reply.outcome, reply.elapsed)));
         });
@@ -158,6 +183,25 @@ impl<T> LentCheck<T> {
     }
 }
 
+impl CoreLoad {
+    /// Ends the interval if it is long enough, and returns whether the core is loaded. `busy_time`
+    /// is a system call, so it is read only then.
+    fn update(&mut self, now: Monotonic, busy_time: impl FnOnce() -> Duration) -> bool {
+        let elapsed = now.since(self.interval_start);
+        if elapsed >= LOAD_INTERVAL {
+            let busy_time = busy_time();
+            let work_time = busy_time.saturating_sub(self.busy_time) + self.lent_time;
+            *self = Self {
+                interval_start: now,
+                busy_time,
+                lent_time: Duration::ZERO,
+                is_loaded: work_time >= elapsed.mul_f64(LOADED_SHARE_MIN),
+            };
+        }
+        self.is_loaded
+    }
+}
+
 impl RecentBytes {
     /// Returns the count at `now`.
     fn at(self, now: Monotonic) -> u64 {
@@ -181,6 +225,7 @@ impl LendingState {
         Self {
             core,
             demand: RecentBytes::default(),
+            load: CoreLoad::default(),
             borrowers: vec![Borrower::default(); core_count.into()],
             last_index: core.0.into(),
             unanswered: 0,
@@ -241,6 +286,16 @@ mod tests {
 
         let counts = [11, 12, 14, 1000].map(|second| recent.at(at_second(second)));
         assert_eq!(counts, [800, 400, 100, 0]);
+    }
+
+    #[test]
+    fn a_core_stays_loaded_while_it_lends_its_work() {
+        let mut load = CoreLoad::default();
+        assert!(load.update(at_second(1), || Duration::from_millis(800)));
+
+        load.lent_time = Duration::from_millis(500);
+        assert!(load.update(at_second(2), || Duration::from_millis(1100)));
+        assert!(!load.update(at_second(3), || Duration::from_millis(1400)));
     }
 
     #[test]

@@ -19,9 +19,10 @@ const NOW: i64 = 1_700_000_000_000;
 /// The number of [`large_batch`]es after which a connection is busy.
 const WARM_UP_COUNT: usize = 7;
 
-/// Runs `test` against a node with 16 cores and the topic `t`.
+/// Runs `test` against a node with 16 busy cores and the topic `t`.
 fn check<Fut: Future<Output = ()>>(test: impl FnOnce(TestNode, TopicId) -> Fut + 'static) {
     check_on_cores(16, &[], |node, _| async move {
+        node.host().report_busy_cores(true);
         let topic = node.create_topic("t", &[]).await;
         // The counts of recent bytes are halved at each full second.
         node.await_sample().await;
@@ -270,6 +271,18 @@ fn a_stop_answers_every_request_that_was_read() {
             check_stored(&node, read).await;
         });
     }
+}
+
+#[test]
+fn a_core_that_has_time_checks_its_batches_itself() {
+    check(|node, _| async move {
+        node.host().report_busy_cores(false);
+        let mut client = busy_client(&node).await;
+        for _ in 0..20 {
+            assert_eq!(client.produce("t", 0, &large_batch("")).await.0, NONE);
+        }
+        assert_eq!(checks_lent(&node), 0);
+    });
 }
 
 #[test]
