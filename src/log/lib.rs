@@ -27,6 +27,7 @@
 //! | `api` | the public methods of [`Log`] |
 
 mod api;
+mod cache_monitor;
 mod codec;
 mod compact;
 mod disk;
@@ -63,6 +64,7 @@ pub use repair::log_end::{LogEnd, RECOVERY_TERM_MIN};
 pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
 pub use scheduler::{Urgency, WorkKind, WorkSample};
+pub use segment::cache_growth::CacheGrowth;
 pub use settle::retention::{DatedSegment, LocalRetention, RetentionTimes, TieredRetention};
 pub use state::disk_status::DiskFill;
 pub use state::flush_times::FlushTimes;

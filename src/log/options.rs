@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::segment::cache_growth::CacheGrowth;
+
 /// The directory, budgets and thresholds of one core's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogOptions {
@@ -19,6 +21,9 @@ pub struct LogOptions {
     pub unsettled_bytes_max: u64,
     /// The memory budget for cached blocks of segments.
     pub block_cache_bytes_max: u64,
+    /// The changing limit on the block cache's memory beyond that budget. With one, the cache also
+    /// keeps what is written to segments.
+    pub cache_growth: Option<CacheGrowth>,
     /// The disk space to keep free. Appends are refused while less is free than this plus the
     /// unsettled bytes.
     pub disk_reserve_bytes: u64,
@@ -45,6 +50,7 @@ impl Default for LogOptions {
             tail_cache_bytes_max: 64 << 20,
             unsettled_bytes_max: 192 << 20,
             block_cache_bytes_max: 64 << 20,
+            cache_growth: None,
             disk_reserve_bytes: 256 << 20,
             settle_bytes: 4 << 20,
             bulk: BulkOptions::default(),

@@ -290,6 +290,12 @@ pub struct CoreStats {
     /// The memory of the settled entries that are still cached.
     pub tail_cache_bytes: u64,
     pub block_cache_bytes: u64,
+    /// The size to which the block cache may grow now.
+    pub block_cache_bytes_max: u64,
+    /// The reads of segment data that the block cache has served without the disk.
+    pub block_cache_hits: u64,
+    /// The other reads of segment data. Those that were read ahead count here too.
+    pub block_cache_misses: u64,
     pub journal_files: u32,
     pub disk_reads: u64,
     pub compaction: CompactionStats,

@@ -25,7 +25,8 @@ use crate::host::checks::{
 };
 use crate::host::default_budgets::{describe_lowered_defaults, limits_requests};
 use crate::host::latency::CpuLatencyGuard;
-use crate::host::memory::{ProcessLimits, memory_limit_bytes};
+use crate::host::memory::ProcessLimits;
+use crate::host::memory_files::memory_limit_bytes;
 use crate::host::peer_address::{JoinListMatch, find_in_join_list};
 use crate::host::runtime::select_runtime;
 use crate::logins::LoginConfig;

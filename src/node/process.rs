@@ -45,7 +45,7 @@ use crate::host::checks::{
 };
 use crate::host::latency::CpuLatencyGuard;
 use crate::host::machine::{CoreMain, Machine, MachineResources};
-use crate::host::memory::memory_limit_bytes;
+use crate::host::memory_files::memory_limit_bytes;
 use crate::host::panics::install_panic_hook;
 use crate::host::peer_address::{PeerAddress, default_peer_address};
 use crate::host::runtime::{commit_mode, with_selected_runtime};

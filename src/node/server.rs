@@ -30,6 +30,7 @@ use crate::data_dir::removal;
 use crate::disk_space;
 use crate::error::Error;
 use crate::exit_reason::ExitReason;
+use crate::host::cache_sizer::CacheSizer;
 use crate::host::checks::core_ports;
 use crate::host::default_budgets::log_lowered_defaults;
 use crate::host::default_ports;
@@ -212,6 +213,12 @@ impl<'a> Server<'a> {
         plan.logins = logins;
         plan.log_options.segment_files_max = resources.segment_files_max;
         plan.listener_options.connections_max = fitted.connections_max;
+        if self.process.is_some()
+            && let Some(sizer) =
+                CacheSizer::new(settings, cores, &peer_cores, fitted.connections_max)
+        {
+            plan.log_options.cache_growth = Some(sizer.start()?);
+        }
 
         Ok(PreparedNode {
             plan,

@@ -20,6 +20,7 @@ mod ahead;
 mod anew;
 mod aside;
 mod bulk;
+mod cache;
 mod common;
 mod compact;
 mod copy;

@@ -42,7 +42,7 @@ async fn pass(rt: &Runtime, log: &Log) {
     }
 }
 
-fn flip(path: &Path, positions: &[usize]) {
+pub(crate) fn flip(path: &Path, positions: &[usize]) {
     let mut bytes = fs::read(path).unwrap();
     for position in positions {
         bytes[*position] ^= 4;

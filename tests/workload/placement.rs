@@ -8,8 +8,8 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, Random};
 use corelog_cluster::core_of;
 use corelog_log::{
-    BulkOptions, Durability, Error, JournalId, JournalOptions, LogOptions, RecoveryScan, ScanShare,
-    ScrubOptions, remove_retired_journals, scan,
+    BulkOptions, CacheGrowth, Durability, Error, JournalId, JournalOptions, LogOptions,
+    RecoveryScan, ScanShare, ScrubOptions, remove_retired_journals, scan,
 };
 use corelog_rt::Runtime;
 
@@ -29,6 +29,7 @@ pub(crate) fn small_log_options() -> LogOptions {
         tail_cache_bytes_max: 128 << 10,
         unsettled_bytes_max: 2 << 20,
         block_cache_bytes_max: 256 << 10,
+        cache_growth: None,
         disk_reserve_bytes: 1 << 20,
         settle_bytes: 64 << 10,
         bulk: BulkOptions {
@@ -42,6 +43,16 @@ pub(crate) fn small_log_options() -> LogOptions {
             pass_interval: Duration::from_secs(2),
             ..ScrubOptions::default()
         },
+    }
+}
+
+/// Returns a limit for the growth of a block cache in half of the cases. It draws from a clone of
+/// `random`, so the other choices of a seed don't depend on it.
+pub(crate) fn random_cache_growth(random: &Random) -> Option<CacheGrowth> {
+    match random.clone().next_u64() >> 32 & 3 {
+        0 => Some(CacheGrowth::new(1, 128 << 10)),
+        1 => Some(CacheGrowth::new(1, 8 << 20)),
+        _ => None,
     }
 }
 

@@ -10,6 +10,10 @@ use crate::Error;
 use crate::codec::to_u64;
 use crate::segment::framing::{FramedEntry, SegmentFraming};
 
+/// The distance after which a cursor lets other tasks run. Over cached blocks it never waits, and
+/// a search may pass a whole segment. A fetch usually reads half of this.
+const YIELD_INTERVAL_BYTES: u64 = 2 << 20;
+
 /// Iterates over the units of a segment: its batches, or its metadata records.
 ///
 /// Invariant: the unit that was returned last lies wholly in the window, so a caller never sees a
@@ -24,6 +28,8 @@ pub(super) struct SegmentCursor<'a> {
     next_position: u64,
     /// Whether each read from disk also starts to load the bytes that follow it.
     reads_ahead: bool,
+    /// The position at which the cursor has begun, or last yielded the core.
+    yielded_at_position: u64,
 }
 
 impl<'a> SegmentCursor<'a> {
@@ -35,6 +41,7 @@ impl<'a> SegmentCursor<'a> {
             unit_position: None,
             next_position: position,
             reads_ahead: false,
+            yielded_at_position: position,
         }
     }
 
@@ -117,6 +124,11 @@ impl<'a> SegmentCursor<'a> {
     /// Reads a new window, which should have at least `bytes_min` bytes of the next unit.
     async fn move_window(&mut self, bytes_min: u64, wanted_bytes: u64) -> Result<(), Error> {
         let position = self.next_position;
+        if position - self.yielded_at_position >= YIELD_INTERVAL_BYTES {
+            self.yielded_at_position = position;
+            self.segment.log.rt.yield_now().await;
+        }
+
         let length = wanted_bytes.max(bytes_min);
         self.window = self
             .segment

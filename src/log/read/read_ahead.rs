@@ -14,7 +14,7 @@ use corelog_rt::Notify;
 use super::segment_reader::SegmentReader;
 use crate::codec::{to_u64, to_usize};
 use crate::scheduler::{DiskJob, WorkKind};
-use crate::segment::cache::CachedBlock;
+use crate::segment::block_cache::ReadCause;
 use crate::segment::map::CHUNK_BYTES;
 
 /// The most concurrent read-ahead operations per reader. Two keep the disk busy.
@@ -65,15 +65,20 @@ impl SegmentReader {
     /// and keep those ahead of it.
     pub(super) fn advance_read_ahead(&self, read: Range<u64>) {
         let now = self.log.rt.now();
-        (self.log).with(|state| state.cache.advance_read_ahead(self.map.id(), read, now));
+        (self.log).with(|state| {
+            state
+                .cache
+                .blocks
+                .advance_read_ahead(self.map.id(), read, now)
+        });
     }
 
     /// Whether the first and the last byte of `range` are in the block cache.
     pub(super) fn is_cached(&self, range: Range<u64>) -> bool {
         let id = self.map.id();
         self.log.with(|state| {
-            state.cache.block(id, range.start).is_some()
-                && state.cache.block(id, range.end - 1).is_some()
+            state.cache.blocks.get(id, range.start).is_some()
+                && state.cache.blocks.get(id, range.end - 1).is_some()
         })
     }
 
@@ -85,7 +90,9 @@ impl SegmentReader {
         let mut next_position = position;
 
         while next_position < end_min.max(position + 1) {
-            let mut block = self.log.with(|state| state.cache.block(id, next_position));
+            let mut block = self
+                .log
+                .with(|state| state.cache.blocks.get(id, next_position));
             if block.is_none() {
                 let completion = self
                     .log
@@ -97,10 +104,14 @@ impl SegmentReader {
                     _ => Some(self.log.scheduler.hurry(id.group)),
                 };
                 completion.notified().await;
-                block = self.log.with(|state| state.cache.block(id, next_position));
+                block = self
+                    .log
+                    .with(|state| state.cache.blocks.get(id, next_position));
             }
 
-            let part = block?.slice_from(next_position);
+            // Cached bytes beyond the map's end may belong to entries that will be truncated.
+            let mut part = block?;
+            part.truncate(to_usize(self.map.file_bytes - next_position));
             next_position += to_u64(part.len());
             parts.push(part);
         }
@@ -129,21 +140,19 @@ impl SegmentReader {
             );
 
             let length = range.end - range.start;
-            let verified = match self.read_file(range.start, length).await {
+            let verified = match self.read_for_cache(range.clone()).await {
                 Ok(bytes) => self.valid_prefix(range.start / CHUNK_BYTES, &bytes),
                 Err(_) => Bytes::new(),
             };
             let is_complete = to_u64(verified.len()) == length;
 
-            let waiters = self.log.with(|state| {
-                if !verified.is_empty() && state.has_segment_of(&self.map) {
-                    state.cache.put_block(
-                        id,
-                        CachedBlock::read_ahead(range.start, verified, self.log.rt.now()),
-                    );
-                }
-                state.cache.inflight_reads.complete(id, range.start)
-            });
+            self.cache_block(
+                range.start,
+                verified,
+                ReadCause::ReadAhead(self.log.rt.now()),
+            );
+            let waiters =
+                (self.log).with(|state| state.cache.inflight_reads.complete(id, range.start));
             waiters.iter().for_each(Notify::notify);
 
             next = if is_complete {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::Offset;
-use corelog_rt::{AlignedBuf, File};
+use corelog_rt::{AlignedBuf, File, prepare_pages_after};
 
 use crate::codec::{round_up, to_u64, to_usize};
 use crate::scheduler::{DiskJob, read_paced};
-use crate::segment::cache::{CachedBlock, detached_prefix};
+use crate::segment::block_cache::ReadCause;
+use crate::segment::cache::detached_prefix;
 use crate::segment::framing::{FramedEntry, SegmentFraming};
 use crate::segment::inflight_reads::INFLIGHT_READ_BYTES_MAX;
 use crate::segment::map::{CHUNK_BYTES, SegmentMap};
@@ -139,17 +140,17 @@ impl SegmentReader {
             return Ok(SegmentWindow::intact(map.file_bytes, map.tail.clone()));
         }
 
-        let first_chunk = position / CHUNK_BYTES;
         let disk_end = end.min(map.file_bytes);
         let mut window = self
-            .read_through_cache(first_chunk, end_min, disk_end, reads_ahead)
+            .read_through_cache(position, end_min, disk_end, reads_ahead)
             .await?;
 
-        // The last bytes of an unsealed segment are in its map, and not in its file.
+        // The last bytes of an unsealed segment are in its map, and not in its file. Joining them
+        // copies the window, so it waits until a unit needs them.
         let read_end = window.position + to_u64(window.bytes.len());
         let reaches_tail = read_end == map.file_bytes && !window.ends_at_corruption;
-        let wants_tail = end > map.file_bytes && !map.tail.is_empty();
-        if reaches_tail && wants_tail {
+        let needs_tail = position.saturating_add(bytes_min) > map.file_bytes;
+        if reaches_tail && needs_tail && !map.tail.is_empty() {
             let mut joined = BytesMut::with_capacity(window.bytes.len() + map.tail.len());
             joined.extend_from_slice(&window.bytes);
             joined.extend_from_slice(&map.tail);
@@ -158,16 +159,22 @@ impl SegmentReader {
         Ok(window)
     }
 
-    /// Returns verified bytes of the file from `first_chunk` on, from the block cache or from disk.
-    /// They reach the position `end_min` unless they are corrupt, and about `end`.
+    /// Returns verified bytes of the file from `position` or earlier on, from the block cache or
+    /// from disk. They reach the position `end_min` unless they are corrupt, and about `end`.
     async fn read_through_cache(
         &self,
-        first_chunk: u64,
+        position: u64,
         end_min: u64,
         end: u64,
         reads_ahead: bool,
     ) -> Result<SegmentWindow, Error> {
-        let position = first_chunk * CHUNK_BYTES;
+        self.log.with(|state| {
+            if state.cache.blocks.is_hit(self.map.id(), position) {
+                state.stats.block_cache_hits += 1;
+            } else {
+                state.stats.block_cache_misses += 1;
+            }
+        });
         if reads_ahead {
             self.start_read_ahead(position, end);
         }
@@ -175,6 +182,7 @@ impl SegmentReader {
         // A batch may begin in cached chunks and end beyond them. Only its rest is read then.
         let buffered_end =
             (self.log).with(|state| state.cache.buffered_end(self.map.id(), position..end_min));
+        let first_chunk = position / CHUNK_BYTES;
         let first_missing = buffered_end / CHUNK_BYTES;
         if first_missing > first_chunk && buffered_end < end_min {
             let rest = self.read_into_cache(first_missing, end_min, end).await?;
@@ -210,7 +218,7 @@ impl SegmentReader {
         let end = end.min(end_min.max(position + INFLIGHT_READ_BYTES_MAX));
         let read_end = round_up(end, CHUNK_BYTES).min(self.map.file_bytes);
 
-        let (bytes, read_end) = match self.read_file(position, read_end - position).await {
+        let (bytes, read_end) = match self.read_for_cache(position..read_end).await {
             // One bad block fails the whole read. The chunks before it may be all that the caller
             // needs.
             Err(error) if error.is_data_loss() => {
@@ -222,19 +230,37 @@ impl SegmentReader {
 
         let verified = self.verify_chunks(first_chunk, &bytes)?;
         let ends_at_corruption = position + to_u64(verified.len()) < read_end;
-        let block = CachedBlock::new(position, verified.clone());
-
-        self.log.with(|state| {
-            if state.has_segment_of(&self.map) {
-                state.cache.put_block(self.map.id(), block);
-            }
-        });
+        self.cache_block(position, verified.clone(), ReadCause::Requested);
 
         Ok(SegmentWindow {
             position,
             bytes: verified,
             ends_at_corruption,
         })
+    }
+
+    /// Reads bytes that will be cached once they are verified, and counts one disk read.
+    pub(super) async fn read_for_cache(&self, positions: Range<u64>) -> Result<Bytes, Error> {
+        self.log.with(|state| state.stats.disk_reads += 1);
+        let allocate = |capacity| {
+            let buf = self.log.with(|state| state.cache.block_buffer(capacity));
+            buf.unwrap_or_else(|| AlignedBuf::uninitialised(capacity))
+        };
+        let length = positions.end - positions.start;
+        self.read_into(allocate, positions.start, length).await
+    }
+
+    /// Caches verified bytes, unless the segment was deleted meanwhile.
+    pub(super) fn cache_block(&self, position: u64, bytes: Bytes, cause: ReadCause) {
+        self.log.with(|state| {
+            // A growing cache prepares its own pages.
+            if !state.cache.blocks.may_grow() {
+                prepare_pages_after(&bytes);
+            }
+            if state.has_segment_of(&self.map) {
+                (state.cache.blocks).put_read(self.map.id(), position, bytes, cause);
+            }
+        });
     }
 
     /// Reads bytes from the file without verifying or caching them, and counts one disk read.
@@ -250,12 +276,22 @@ impl SegmentReader {
         position: u64,
         length: u64,
     ) -> Result<Bytes, Error> {
+        (self.read_into(AlignedBuf::uninitialised, position, length)).await
+    }
+
+    /// Reads bytes from the file into a buffer from `allocate`, which gets the capacity.
+    async fn read_into(
+        &self,
+        allocate: impl FnOnce(usize) -> AlignedBuf,
+        position: u64,
+        length: u64,
+    ) -> Result<Bytes, Error> {
         let Some(file) = &self.file else {
             return Err(self.report_corrupt_chunk(position));
         };
 
         let block_bytes = u64::from(file.alignment());
-        let buf = AlignedBuf::uninitialised(to_usize(round_up(length, block_bytes)));
+        let buf = allocate(to_usize(round_up(length, block_bytes)));
         let (result, buf) = read_paced(self.job.as_ref(), file, buf, position).await;
         if let Err(error) = result {
             let path = self.path();

@@ -11,6 +11,7 @@ use corelog_rt::{Runtime, oneshot};
 use super::journal_opening::open_journal;
 use super::map_rebuild::{rebuild_compacted_maps, rebuild_newest_map};
 use super::scan::ScannedGroup;
+use crate::cache_monitor::monitor_cache;
 use crate::disk::dirs::remove_dir_durably;
 use crate::disk::layout::partition_dir_path;
 use crate::journal::queues::JournalItem;
@@ -106,6 +107,9 @@ pub(crate) async fn open_log(
     );
     wait_for_carried_entries(&log).await?;
 
+    if let Some(growth) = log.with(|state| state.options.cache_growth.clone()) {
+        log.spawn(monitor_cache(log.clone(), growth));
+    }
     log.spawn(dispatch_bulk_writers(log.clone()));
     log.spawn_timed(WorkKind::Settling, Settler::new(log.clone()).run());
     log.spawn_journal_task(

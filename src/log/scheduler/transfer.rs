@@ -1,4 +1,7 @@
 //! Reads and writes of whole buffers, in the pieces that the scheduler allows.
+//!
+//! Each piece is a part of the caller's buffer, so no byte is copied. After an error, the caller
+//! gets another buffer, which is empty.
 
 use std::collections::VecDeque;
 use std::io;
@@ -37,6 +40,7 @@ impl DiskJob {
         self.raise_backlog_to(total_bytes);
         buf.set_len(0);
 
+        let mut filled = buf.split_to(0);
         let mut requested_bytes = 0;
         let mut in_flight = VecDeque::new();
         loop {
@@ -44,31 +48,30 @@ impl DiskJob {
             {
                 let remaining_bytes = total_bytes - requested_bytes;
                 let turn = self.next_turn(DiskOperation::Read, remaining_bytes).await;
-                // A single piece needs no copy.
+                // A single piece needs no task.
                 if turn.bytes() == total_bytes {
                     let (result, buf) = turn.run(file.read(buf, position)).await;
                     return (result.map(drop), buf);
                 }
 
-                let piece = AlignedBuf::uninitialised(to_usize(turn.bytes()));
+                let piece = buf.split_to(to_usize(turn.bytes()));
                 let read = file.read(piece, position + requested_bytes);
                 requested_bytes += turn.bytes();
                 in_flight.push_back(Task::spawn(self.rt(), async |_| turn.run(read).await));
             }
 
             let Some(oldest) = in_flight.pop_front() else {
-                return (Ok(()), buf);
+                return (Ok(()), filled);
             };
             let (result, piece) = oldest.await;
             if let Err(error) = result {
-                buf.set_len(0);
-                return (Err(error), buf);
+                return (Err(error), empty_buffer(total_bytes));
             }
 
-            buf.extend_from_slice(&piece);
+            filled.unsplit(piece);
             // A short read means that the file ends here.
-            if piece.len() < piece.capacity() {
-                return (Ok(()), buf);
+            if filled.len() < filled.capacity() {
+                return (Ok(()), filled);
             }
         }
     }
@@ -77,29 +80,31 @@ impl DiskJob {
     pub(crate) async fn write(
         &self,
         file: &File,
-        buf: AlignedBuf,
+        mut buf: AlignedBuf,
         position: u64,
     ) -> (io::Result<()>, AlignedBuf) {
         let total_bytes = to_u64(buf.len());
         self.raise_backlog_to(total_bytes);
 
-        let mut done_bytes = 0;
-        while done_bytes < total_bytes {
+        let mut written = buf.split_to(0);
+        while !buf.is_empty() {
             let turn = self
-                .next_turn(DiskOperation::Write, total_bytes - done_bytes)
+                .next_turn(DiskOperation::Write, to_u64(buf.len()))
                 .await;
-            let bytes = turn.bytes();
-            if bytes == total_bytes {
-                return turn.run(file.write(buf, position)).await;
+            let piece = buf.split_to(to_usize(turn.bytes()));
+            let write = file.write(piece, position + to_u64(written.len()));
+            match turn.run(write).await {
+                (Ok(()), piece) => written.unsplit(piece),
+                (Err(error), _) => return (Err(error), empty_buffer(total_bytes)),
             }
-
-            let mut piece = AlignedBuf::uninitialised(to_usize(bytes));
-            piece.extend_from_slice(&buf[to_usize(done_bytes)..to_usize(done_bytes + bytes)]);
-            if let (Err(error), _) = turn.run(file.write(piece, position + done_bytes)).await {
-                return (Err(error), buf);
-            }
-            done_bytes += bytes;
         }
-        (Ok(()), buf)
+
+        written.unsplit(buf);
+        (Ok(()), written)
     }
+}
+
+/// Returns a replacement for a buffer whose parts may still be at the disk.
+fn empty_buffer(capacity: u64) -> AlignedBuf {
+    AlignedBuf::uninitialised(to_usize(capacity))
 }

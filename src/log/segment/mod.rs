@@ -4,8 +4,11 @@
 //! the producers' checkpoint. This module depends neither on the state of groups nor on the
 //! journal.
 
+pub(crate) mod block_cache;
 pub(crate) mod buffers;
 pub(crate) mod cache;
+pub(crate) mod cache_growth;
+mod evicted_blocks;
 pub(crate) mod files;
 pub(crate) mod fillers;
 pub(crate) mod framing;

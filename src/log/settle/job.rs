@@ -18,6 +18,7 @@ use crate::disk::bad_blocks::read_zeroing_bad_blocks;
 use crate::disk::dirs::create_dir_durably;
 use crate::disk::files::{create_or_truncate, open_or_create, open_to_append, seal_segment_file};
 use crate::scheduler::{DiskJob, DiskOperation, TIME_SLICE, Urgency, WorkKind};
+use crate::segment::block_cache::WrittenBuffer;
 use crate::segment::map_file::replace_map;
 use crate::state::group::GroupState;
 use crate::state::holds::GroupHold;
@@ -269,6 +270,9 @@ impl SettleJob {
         let file_bytes = cycle.new_file_bytes(block_bytes);
         let file_end = cycle.map.file_bytes + file_bytes;
 
+        let id = cycle.map.id();
+        log.with(|state| state.cache.blocks.evict_from(id, cycle.map.settled_bytes));
+
         let mut data = CycleData::take_from(cycle);
         while cycle.map.file_bytes < file_end {
             let file = file.expect("a segment that changes is open");
@@ -280,11 +284,8 @@ impl SettleJob {
                 .await;
 
             let bytes = to_usize(turn.bytes());
-            let mut buf = log.with(|state| {
-                state
-                    .buffers
-                    .take(bytes.next_multiple_of(block_bytes as usize))
-            });
+            let capacity = bytes.next_multiple_of(block_bytes as usize);
+            let mut buf = log.with(|state| state.take_write_buffer(capacity));
             buf.set_len(0);
             buf.extend_from_slice(&head);
 
@@ -299,9 +300,17 @@ impl SettleJob {
             }
             buf.pad_to(block_bytes as usize);
 
-            let (result, buf) = turn.run(file.write(buf, position)).await;
-            log.with(|state| state.buffers.recycle(buf));
+            let (result, mut buf) = turn.run(file.write(buf, position)).await;
             result?;
+
+            // Neither the padding nor the head is cached. The head was not verified.
+            buf.set_len(bytes);
+            let written = WrittenBuffer {
+                buf,
+                position,
+                skipped_bytes: head.len(),
+            };
+            log.with(|state| state.finish_write_buffer(id, written));
             position += to_u64(bytes);
         }
 

@@ -27,6 +27,8 @@ pub(crate) struct TaskSignals {
     pub release: Notify,
     /// Wakes the task that checks the free disk space.
     pub monitor: Notify,
+    /// Wakes the task that keeps the block cache within its limit.
+    pub cache: Notify,
     /// Wakes the scrubber.
     pub scrub: Notify,
     /// Wakes the caller of [`Log::events`].
@@ -185,6 +187,7 @@ impl Log {
             self.wake.settle.notify();
             self.wake.release.notify();
             self.wake.monitor.notify();
+            self.wake.cache.notify();
             self.wake.scrub.notify();
             self.wake.write.notify();
 

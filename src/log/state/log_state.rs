@@ -65,7 +65,7 @@ pub(crate) struct LogState {
     pub positions: BatchPositions,
     /// The topics of which a log was set aside, until the broker collects them.
     pub(super) kept_topics: BTreeSet<TopicId>,
-    pub buffers: BufferPool,
+    pub(super) buffers: BufferPool,
     pub stats: CoreStats,
     pub flushes: FlushTimes,
     pub recent_flushes: RecentFlushes,

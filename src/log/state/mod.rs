@@ -34,3 +34,4 @@ mod segments;
 mod settle_queue;
 mod size_estimate;
 pub(crate) mod snapshot;
+mod write_buffers;

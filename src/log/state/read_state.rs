@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corelog_base::{LogIndex, Monotonic, Offset};
 
-use crate::segment::cache::READ_AHEAD_LIFETIME;
+use crate::segment::block_cache::READ_AHEAD_LIFETIME;
 
 /// The most sequential readers of batches that a group keeps track of.
 const READERS_MAX: usize = 64;

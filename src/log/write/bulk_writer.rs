@@ -13,8 +13,10 @@ use corelog_base::GroupId;
 use corelog_rt::{AlignedBuf, File, Notify, Shared};
 
 use crate::Log;
-use crate::codec::{round_down, to_u64, to_usize};
+use crate::codec::{round_down, to_u64};
 use crate::disk::files::open_to_append;
+use crate::segment::block_cache::WrittenBuffer;
+use crate::segment::meta::SegmentId;
 use crate::state::bulk::{BulkRun, EntryPlacement};
 use crate::state::bulk_queue::TurnProgress;
 
@@ -50,7 +52,7 @@ pub(crate) async fn dispatch_bulk_writers(log: Log) {
 /// Writes one group's runs for the length of its turn, and then passes the turn on.
 async fn run_bulk_writer(log: Log, group: GroupId, notify: Notify) {
     match open_segment(&log, group).await {
-        Ok(file) => write_runs(&log, group, file, &notify).await,
+        Ok((id, file)) => write_runs(&log, id, file, &notify).await,
         Err(error) => fail_run(&log, group, &error),
     }
 
@@ -72,7 +74,8 @@ async fn run_bulk_writer(log: Log, group: GroupId, notify: Notify) {
 /// Results are applied in order, whichever write completes first. So the journal never refers to a
 /// run after a failed one. No write is in flight when this returns, so the segment's next writer
 /// has it alone.
-async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
+async fn write_runs(log: &Log, id: SegmentId, file: File, notify: &Notify) {
+    let group = id.group;
     let mut in_flight: VecDeque<RunInFlight> = VecDeque::new();
     let mut progress = TurnProgress::Starting;
     loop {
@@ -80,7 +83,7 @@ async fn write_runs(log: &Log, group: GroupId, file: File, notify: &Notify) {
             && let Some((result, buf)) = oldest.completion.with(Option::take)
             && let Some(pending) = in_flight.pop_front()
         {
-            finish_run(log, group, pending, result, buf);
+            finish_run(log, id, pending, result, buf);
             if in_flight.is_empty() {
                 progress = TurnProgress::BetweenRuns;
             }
@@ -119,8 +122,7 @@ fn start_run(
         return None;
     }
 
-    let data_bytes: usize = run.entries.iter().map(|e| e.data.len()).sum();
-    let mut buf = log.with(|state| state.buffers.take(data_bytes + to_usize(block_bytes)));
+    let mut buf = log.with(|state| state.take_write_buffer(run.buffer_bytes()));
     let (placements, end) = run.lay_out(&mut buf, block_bytes);
     log.with(|state| state.record_run_started(group, end));
 
@@ -150,22 +152,35 @@ fn start_run(
     })
 }
 
-/// Applies the result of a run's write, and recycles its buffer.
+/// Applies the result of a run's write, and caches or recycles its buffer.
 fn finish_run(
     log: &Log,
-    group: GroupId,
+    id: SegmentId,
     pending: RunInFlight,
     result: io::Result<()>,
-    buf: AlignedBuf,
+    mut buf: AlignedBuf,
 ) {
-    let bytes = to_u64(buf.len());
-    log.with(|state| state.buffers.recycle(buf));
+    let group = id.group;
     if let Err(error) = result {
         return fail_run(log, group, &error);
     }
 
+    // The block gets exactly the run's batches, so that no reader has to join two blocks.
+    let bytes = to_u64(buf.len());
+    let start = &pending.run.start;
+    let new_position = start.position;
+    buf.set_len(pending.run.buffer_bytes());
+    let written = WrittenBuffer {
+        buf,
+        position: new_position - to_u64(start.tail.len()),
+        skipped_bytes: start.tail.len(),
+    };
+
     let now = log.rt.now();
     log.with(|state| {
+        state.cache.blocks.evict_from(id, new_position);
+        state.finish_write_buffer(id, written);
+
         let journaled = pending.run.journaled_bytes.min(bytes);
         state.stats.settled_bytes_written += journaled;
         state.stats.bulk_catch_ups += u64::from(journaled > 0);
@@ -186,7 +201,7 @@ fn fail_run(log: &Log, group: GroupId, error: &io::Error) {
 ///
 /// No other task opens it during the group's turn, because settling placed entries writes only
 /// maps.
-async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
+async fn open_segment(log: &Log, group: GroupId) -> io::Result<(SegmentId, File)> {
     let newest = log.with(|state| {
         let group_state = state.groups.get(&group)?;
         let map = group_state.segments.newest_map()?;
@@ -200,11 +215,11 @@ async fn open_segment(log: &Log, group: GroupId) -> io::Result<File> {
     let (id, dir, end) = newest.ok_or(io::ErrorKind::NotFound)?;
 
     if let Some(file) = log.with(|state| state.cache.write_files.use_segment(id)) {
-        return Ok(file);
+        return Ok((id, file));
     }
 
     let path = dir.segment_path(id.base_offset, id.generation);
     let file = open_to_append(&log.rt, &path, end).await?;
     log.with(|state| state.cache.write_files.put_segment(id, file.clone()));
-    Ok(file)
+    Ok((id, file))
 }

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use corelog_base::LogEntry;
 
 /// The size below which an entry is copied. Larger entries keep the buffer in which they arrived.
-const COPY_BELOW_BYTES: usize = 16 << 10;
+///
+/// A full batch of Java's producer has a little less than 16 KiB by default, and is not copied.
+const COPY_BELOW_BYTES: usize = 14 << 10;
 /// The size limit of a buffer that copied entries share. It bounds the memory that one of them
 /// keeps alive.
 const SHARED_BUFFER_BYTES_MAX: usize = 16 << 10;

@@ -9,6 +9,12 @@ use crate::segment::map::{CHUNK_BYTES, ChunkCrc};
 use crate::state::bulk::{BulkRun, EntryPlacement, RunCursor};
 
 impl BulkRun {
+    /// Returns the number of bytes that [`Self::lay_out`] copies into its buffer.
+    pub(super) fn buffer_bytes(&self) -> usize {
+        let data_bytes: usize = self.entries.iter().map(|entry| entry.data.len()).sum();
+        self.start.tail.len() + data_bytes
+    }
+
     /// Fills `buf` with the full blocks of a run. Returns the placement of each entry, and the
     /// cursor for the next run.
     pub(super) fn lay_out(

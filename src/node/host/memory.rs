@@ -1,11 +1,8 @@
-//! Determines the memory limit of the process, and checks that the configured budgets fit into it.
+//! Checks that the configured budgets fit into the memory limit of the process.
 //!
 //! Budgets bound the memory that clients can make the broker hold. If their sum exceeds the limit,
 //! the kernel kills the process under load. So the node lowers the defaults, and refuses to start
 //! if that is not enough. With more memory, a node never accepts fewer connections.
-
-use std::fs;
-use std::path::Path;
 
 use corelog_peers::connections_between_max;
 
@@ -156,7 +153,7 @@ impl ProcessLimits {
 }
 
 /// Returns the memory that a node needs for its budgets, its peers, and the fewest clients.
-fn needed_bytes(settings: &NodeSettings, cores: u16, peer_cores: &[u16]) -> u64 {
+pub(super) fn needed_bytes(settings: &NodeSettings, cores: u16, peer_cores: &[u16]) -> u64 {
     // Only received data counts. Data that waits to be sent consists of records, which the log's
     // budgets already cover.
     let peer_receive_bytes = peer_cores.len() as u64
@@ -184,7 +181,7 @@ fn peer_socket_count(cores: u16, peer_cores: &[u16]) -> u64 {
 
 /// Returns the memory to plan for each client connection. All listeners of a core share its
 /// connection slots, so the most expensive kind counts.
-fn connection_bytes(settings: &NodeSettings) -> u64 {
+pub(super) fn connection_bytes(settings: &NodeSettings) -> u64 {
     let mut endpoints = settings.endpoints().into_iter();
     if endpoints.any(|endpoint| endpoint.kind != ListenerKind::Http && endpoint.protocol.has_tls())
     {
@@ -205,50 +202,6 @@ fn core_budget_bytes(settings: &NodeSettings) -> u64 {
         + settings.tier.core_budget_bytes()
 }
 
-/// Returns the minimum of the host's memory and the limits of the process's cgroups. A value that
-/// can't be read counts as unlimited. `root` is the directory that contains `proc` and `sys`.
-pub(crate) fn memory_limit_bytes(root: &Path) -> u64 {
-    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let groups = read("proc/self/cgroup");
-    let mut limit = parse_mem_total(&read("proc/meminfo")).unwrap_or(u64::MAX);
-
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (fields.next(), fields.next()) else {
-            continue;
-        };
-
-        // cgroup v2 has an empty list of controllers, and v1 names them.
-        let (mount, file) = match controllers {
-            "" => ("sys/fs/cgroup", "memory.max"),
-            "memory" => ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-            _ => continue,
-        };
-
-        // The limit of an ancestor applies too. In a container, the group's path is the host's, and
-        // only the root of the mount is visible.
-        for ancestor in Path::new(group).ancestors() {
-            let ancestor = ancestor.to_string_lossy();
-            let text = read(&format!(
-                "{mount}/{}/{file}",
-                ancestor.trim_start_matches('/')
-            ));
-            limit = limit.min(text.trim().parse().unwrap_or(u64::MAX));
-        }
-    }
-
-    limit
-}
-
-/// Returns `MemTotal` in bytes, from the text of `/proc/meminfo`.
-fn parse_mem_total(meminfo: &str) -> Option<u64> {
-    let line = meminfo
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kib << 10)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,42 +215,6 @@ mod tests {
         ("log.compaction_bytes", "32MiB"),
         ("tier.memory_bytes", "256MiB"),
     ];
-
-    fn check(files: &[(&str, &str)], expected: u64) {
-        let root = std::env::temp_dir().join(format!("corelog-memory-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&root);
-        for (path, text) in files {
-            let path = root.join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-
-        assert_eq!(memory_limit_bytes(&root), expected, "{files:?}");
-        let _ = fs::remove_dir_all(&root);
-    }
-
-    #[test]
-    fn the_least_limit_holds() {
-        let host = ("proc/meminfo", "MemFree: 1 kB\nMemTotal:       4096 kB\n");
-        check(&[host], 4 << 20);
-
-        let cgroup_v2 = ("proc/self/cgroup", "0::/system/broker\n");
-        let unlimited = ("sys/fs/cgroup/system/broker/memory.max", "max\n");
-        check(&[host, cgroup_v2, unlimited], 4 << 20);
-        let parent = ("sys/fs/cgroup/system/memory.max", "1048576\n");
-        check(&[host, cgroup_v2, unlimited, parent], 1 << 20);
-
-        // In a container, the group's path doesn't exist, and the root of the mount is the
-        // container's group.
-        let container = ("sys/fs/cgroup/memory.max", "2097152\n");
-        check(&[host, cgroup_v2, container], 2 << 20);
-
-        let cgroup_v1 = ("proc/self/cgroup", "3:cpu:/x\n2:memory:/x\n");
-        let limit = ("sys/fs/cgroup/memory/x/memory.limit_in_bytes", "3145728\n");
-        check(&[host, cgroup_v1, limit], 3 << 20);
-
-        check(&[], u64::MAX);
-    }
 
     /// Returns the default settings, as if the operator had set each budget.
     fn fixed_budgets() -> NodeSettings {

@@ -3,6 +3,7 @@
 
 pub(crate) mod address_watch;
 pub(crate) mod bucket_client;
+pub(crate) mod cache_sizer;
 pub(crate) mod checks;
 pub(crate) mod default_budgets;
 pub(crate) mod default_ports;
@@ -12,6 +13,7 @@ pub(crate) mod listen_names;
 pub(crate) mod local_names;
 pub(crate) mod machine;
 pub(crate) mod memory;
+pub(crate) mod memory_files;
 pub(crate) mod panics;
 pub(crate) mod peer_address;
 pub(crate) mod resolver;

@@ -6,7 +6,7 @@ use corelog_base::{NodeId, Random};
 use corelog_log::{JournalOptions, LogOptions, ScrubOptions};
 use corelog_simkafka::SimNode;
 
-use crate::placement::small_log_options;
+use crate::placement::{random_cache_growth, small_log_options};
 
 /// Draws small log options for one start of a node, as if an operator had changed them.
 ///
@@ -21,6 +21,7 @@ pub(super) fn random_log_options(random: &mut Random, node_count: usize) -> LogO
         },
         settle_bytes: 32 << 10,
         compaction_bytes_max: 64 << 10,
+        cache_growth: random_cache_growth(random),
         ..small
     };
 

@@ -12,7 +12,7 @@ use super::expected_log::ModelCheckpoints;
 use super::writer::KeyedWriter;
 use crate::log::boot::{BootConfig, boot};
 use crate::log::model::LogModel;
-use crate::placement::{random_durability, small_log_options};
+use crate::placement::{random_cache_growth, random_durability, small_log_options};
 
 /// The number of Raft groups in the log.
 const GROUP_COUNT: u64 = 2;
@@ -51,6 +51,7 @@ fn random_log_options(random: &mut Random) -> LogOptions {
     let small = small_log_options();
     LogOptions {
         tail_cache_bytes_max: [0, 16 << 10, 256 << 10][random.below(3) as usize],
+        cache_growth: random_cache_growth(random),
         settle_bytes: 4 << 10,
         bulk: BulkOptions {
             bytes_ahead_min: 16 << 10,

@@ -16,7 +16,7 @@ use super::model::LogModel;
 use super::reader::{DiskCondition, ReadChecker};
 use super::writer::{CoreWriter, group_config};
 use crate::BulkCounts;
-use crate::placement::{owning_core, small_log_options};
+use crate::placement::{owning_core, random_cache_growth, small_log_options};
 
 /// The statistics of one seed of the workload `log`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -81,6 +81,7 @@ pub fn disk_call_sites(seed: u64) -> BTreeMap<DiskCallSite, u64> {
 /// Draws small log options for one start, as if an operator had changed them.
 fn random_log_options(random: &mut Random) -> LogOptions {
     let small = small_log_options();
+    let cache_growth = random_cache_growth(random);
     let mut pick = |choices: &[u64]| choices[random.below(choices.len() as u64) as usize];
 
     LogOptions {
@@ -91,6 +92,7 @@ fn random_log_options(random: &mut Random) -> LogOptions {
             ..small.journal
         },
         tail_cache_bytes_max: pick(&[0, 128 << 10]),
+        cache_growth,
         unsettled_bytes_max: pick(&[256 << 10, 4 << 20]),
         settle_bytes: pick(&[4 << 10, 64 << 10, 64 << 20]),
         bulk: BulkOptions {

@@ -1,0 +1,217 @@
+//! Reads the limits on this process's memory and their use, from `/proc` and `/sys`.
+//!
+//! Each function takes `root`, the directory that contains `proc` and `sys`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The smallest number that cgroup v1 may show in place of "no limit".
+const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
+
+/// Some memory from which this process allocates: the host's, its NUMA nodes', or a cgroup's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct MemoryPool {
+    pub(crate) total_bytes: u64,
+    /// The part that is free, or that the kernel can take from its page cache.
+    pub(crate) available_bytes: u64,
+}
+
+/// The names of the files and statistics of one version of cgroups.
+struct CgroupVersion {
+    mount: &'static str,
+    /// The files with limits. The first has the one at which the kernel kills.
+    limit_files: &'static [&'static str],
+    usage_file: &'static str,
+    reclaimable_key: &'static str,
+}
+
+const CGROUP_V1: CgroupVersion = CgroupVersion {
+    mount: "sys/fs/cgroup/memory",
+    limit_files: &["memory.limit_in_bytes"],
+    usage_file: "memory.usage_in_bytes",
+    reclaimable_key: "total_inactive_file",
+};
+const CGROUP_V2: CgroupVersion = CgroupVersion {
+    mount: "sys/fs/cgroup",
+    limit_files: &["memory.max", "memory.high"],
+    usage_file: "memory.current",
+    reclaimable_key: "inactive_file",
+};
+
+/// The cgroup that accounts for this process's memory, with its visible ancestors.
+struct MemoryCgroups {
+    version: &'static CgroupVersion,
+    /// The directories that exist, from the process's own group up to the root of the mount.
+    dirs: Vec<PathBuf>,
+}
+
+/// Returns the minimum of the host's memory and the limits of the process's cgroups. A value that
+/// can't be read counts as unlimited.
+pub(crate) fn memory_limit_bytes(root: &Path) -> u64 {
+    let host_bytes = find_kib(&read(root.join("proc/meminfo")), "MemTotal:");
+    let mut limit = host_bytes.unwrap_or(u64::MAX);
+
+    if let Some(MemoryCgroups { version, dirs }) = MemoryCgroups::find(root) {
+        for dir in dirs {
+            limit = limit.min(read_number(dir.join(version.limit_files[0])).unwrap_or(u64::MAX));
+        }
+    }
+    limit
+}
+
+/// Returns all pools from which this process allocates. Returns `None` if one can't be read, or if
+/// one may exist that the process can't see.
+pub(crate) fn memory_pools(root: &Path) -> Option<Vec<MemoryPool>> {
+    let meminfo = read(root.join("proc/meminfo"));
+    let mut pools = vec![MemoryPool {
+        total_bytes: find_kib(&meminfo, "MemTotal:")?,
+        available_bytes: find_kib(&meminfo, "MemAvailable:")?,
+    }];
+
+    pools.extend(allowed_numa_memory(root));
+    if let Some(cgroups) = MemoryCgroups::find(root) {
+        pools.extend(cgroups.pools()?);
+    }
+    Some(pools)
+}
+
+/// Returns the number of TCP sockets in this process's network namespace.
+pub(crate) fn tcp_socket_count(root: &Path) -> u64 {
+    let counts = [("sockstat", "TCP:"), ("sockstat6", "TCP6:")].map(|(file, protocol)| {
+        let text = read(root.join("proc/self/net").join(file));
+        let line = text.lines().find(|line| line.starts_with(protocol))?;
+        find_number(line, "inuse")
+    });
+    counts.into_iter().flatten().sum()
+}
+
+impl MemoryCgroups {
+    /// Returns `None` if the kernel has no cgroups.
+    fn find(root: &Path) -> Option<Self> {
+        let groups = read(root.join("proc/self/cgroup"));
+        let group_with = |controllers: &str| {
+            groups.lines().find_map(|line| {
+                let (_, rest) = line.split_once(':')?;
+                rest.strip_prefix(controllers)?.strip_prefix(':')
+            })
+        };
+        // cgroup v2 has an empty list of controllers. If both are mounted, v1 has the memory.
+        let (version, group) = match group_with("memory") {
+            Some(group) => (&CGROUP_V1, group),
+            None => (&CGROUP_V2, group_with("")?),
+        };
+
+        // In a container, the group's path may be the host's, and only the root of the mount
+        // exists.
+        let mount = root.join(version.mount);
+        let ancestors = Path::new(group.trim_start_matches('/')).ancestors();
+        let dirs = ancestors.map(|ancestor| mount.join(ancestor));
+        Some(Self {
+            version,
+            dirs: dirs.filter(|dir| dir.is_dir()).collect(),
+        })
+    }
+
+    /// Returns one pool per limit, or `None` as [`memory_pools`] does.
+    fn pools(&self) -> Option<Vec<MemoryPool>> {
+        let mut limits = Vec::new();
+        for dir in &self.dirs {
+            let files = self.version.limit_files.iter();
+            let lowest = files.filter_map(|file| read_number(dir.join(file))).min();
+            limits.extend(lowest.map(|bytes| (dir, bytes)));
+        }
+
+        // A container can't see the groups above its own. v1 reports their lowest limit. v2 reports
+        // nothing, so a container without a limit of its own may still have one.
+        let top = self.dirs.last()?;
+        if self.version.mount == CGROUP_V1.mount {
+            let statistics = read(top.join("memory.stat"));
+            limits.push((top, find_number(&statistics, "hierarchical_memory_limit")?));
+        } else {
+            let is_host_root =
+                top.join("cgroup.controllers").exists() && !top.join("cgroup.type").exists();
+            if limits.is_empty() && !is_host_root {
+                return None;
+            }
+        }
+
+        limits.retain(|(_, bytes)| *bytes < UNLIMITED_BYTES_MIN);
+        let pools = limits.into_iter().map(|(dir, bytes)| self.pool(dir, bytes));
+        pools.collect()
+    }
+
+    /// Returns the pool of the group in `dir`, which has this limit.
+    fn pool(&self, dir: &Path, total_bytes: u64) -> Option<MemoryPool> {
+        let usage_bytes = read_number(dir.join(self.version.usage_file))?;
+        let statistics = read(dir.join("memory.stat"));
+        let reclaimable_bytes = find_number(&statistics, self.version.reclaimable_key).unwrap_or(0);
+        let used_bytes = usage_bytes.saturating_sub(reclaimable_bytes);
+        Some(MemoryPool {
+            total_bytes,
+            available_bytes: total_bytes.saturating_sub(used_bytes),
+        })
+    }
+}
+
+/// Returns the memory of the NUMA nodes that the process's cpuset allows, unless it allows all.
+fn allowed_numa_memory(root: &Path) -> Option<MemoryPool> {
+    let nodes_dir = root.join("sys/devices/system/node");
+    let all_nodes = parse_list(&read(nodes_dir.join("has_memory")))?;
+    if all_nodes.len() == 1 {
+        return None;
+    }
+
+    let status = read(root.join("proc/self/status"));
+    let mut lines = status.lines();
+    let allowed = parse_list(lines.find_map(|line| line.strip_prefix("Mems_allowed_list:"))?)?;
+    if all_nodes.iter().all(|node| allowed.contains(node)) {
+        return None;
+    }
+
+    let mut pool = MemoryPool {
+        total_bytes: 0,
+        available_bytes: 0,
+    };
+    for node in allowed {
+        let meminfo = read(nodes_dir.join(format!("node{node}/meminfo")));
+        let bytes = |key| find_kib(&meminfo, key).unwrap_or(0);
+        pool.total_bytes += bytes("MemTotal:");
+        pool.available_bytes += bytes("MemFree:") + bytes("Inactive(file):");
+    }
+    Some(pool)
+}
+
+/// Parses a list of the kernel such as `0-1,3`.
+fn parse_list(text: &str) -> Option<Vec<u16>> {
+    let mut numbers = Vec::new();
+    for item in text.trim().split(',') {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        numbers.extend(first.parse::<u16>().ok()?..=last.parse().ok()?);
+    }
+    Some(numbers)
+}
+
+/// Returns the text of a file, which is empty if the file can't be read.
+fn read(path: PathBuf) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+fn read_number(path: PathBuf) -> Option<u64> {
+    read(path).trim().parse().ok()
+}
+
+/// Returns the number that follows the word `key`.
+fn find_number(text: &str, key: &str) -> Option<u64> {
+    let mut words = text.split_ascii_whitespace();
+    words.find(|word| *word == key)?;
+    words.next()?.parse().ok()
+}
+
+/// Returns the size that follows `key` in a `meminfo` file, in bytes.
+fn find_kib(meminfo: &str, key: &str) -> Option<u64> {
+    Some(find_number(meminfo, key)? << 10)
+}
+
+#[cfg(test)]
+#[path = "memory_files_test.rs"]
+mod tests;
