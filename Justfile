@@ -70,6 +70,12 @@ test-faults *ARGUMENTS:
 test-timed *ARGUMENTS:
     cargo test --workspace --exclude corelog-faults --tests --no-fail-fast -- --ignored --test-threads 1 {{ARGUMENTS}}
 
+[doc("Test the cache under a memory limit, and that no core sleeps; needs root")]
+[group("faults")]
+test-host:
+    cargo test --no-run --test cli
+    BINARY=target/debug/corelog python3 -B -m unittest discover -s tests/host -p '*_test.py'
+
 [doc("Check that the fault harness finds planted bugs")]
 [group("faults")]
 faults-planted:
