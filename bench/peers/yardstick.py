@@ -221,7 +221,7 @@ def parse() -> Namespace:
         "--everyday-loads", nargs="+", choices=everyday_loads.LOADS, default=list(everyday_loads.LOADS), metavar="NAME",
         help="of the part `everyday`: %(choices)s",
     )
-    parser.add_argument("--old-records", type=int, default=1_500_000, help="that the part `everyday` replays; more than corelog's caches hold")
+    parser.add_argument("--old-records", type=int, default=1_500_000, help="that the part `everyday` replays")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
     parser.add_argument("--before", help="an older binary, which takes turns in the parts `one`, `three` and `everyday`")
     parser.add_argument("--alone", action="store_true", help="without Apache Kafka and Redis")
