@@ -1,7 +1,7 @@
 //! The disk time that all cores share for background work.
 
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
 use corelog_base::Monotonic;
@@ -27,6 +27,8 @@ pub(crate) struct DiskBudget {
     paused_until: AtomicTime,
     /// The number of pieces of consumers and repairs at the disk.
     reader_count: AtomicU32,
+    /// The bytes per second that all cores together write to their journals.
+    journal_inflow: AtomicU64,
     pub(super) rate: RateController,
     pub(crate) flush_cost: FlushCost,
     pub(crate) frame_spacing: FrameSpacing,
@@ -43,6 +45,19 @@ pub(super) struct Reservation {
 }
 
 impl DiskBudget {
+    /// Returns the bytes per second that all cores together write to their journals.
+    pub(super) fn journal_inflow(&self) -> u64 {
+        self.journal_inflow.load(Relaxed)
+    }
+
+    /// Replaces one core's part of that rate.
+    pub(super) fn change_journal_inflow(&self, from: u64, to: u64) {
+        if from != to {
+            self.journal_inflow
+                .fetch_add(to.wrapping_sub(from), Relaxed);
+        }
+    }
+
     /// Charges a piece to its kind's share. Returns when the piece may [reserve](Self::reserve) the
     /// disk.
     ///

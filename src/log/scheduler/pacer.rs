@@ -35,6 +35,11 @@ const ELASTIC_PIECE_BASELINES: f64 = 0.6;
 /// The duration of any other piece at its target rate, in baselines. Such pieces run one after the
 /// other, and each may take as long as a frame.
 const STEADY_PIECE_BASELINES: u32 = 2;
+/// The shortest mean time between two such pieces of all cores together. An extending write costs
+/// tens of microseconds of CPU time, so more cores must not divide the same bytes into more pieces.
+const STEADY_PIECE_INTERVAL_MIN: Duration = Duration::from_millis(2);
+/// The size up to which pieces grow for that reason. Their bytes then cost more than their number.
+const STEADY_PIECE_BYTES_EFFICIENT: u64 = 256 << 10;
 /// The lowest target rate per baseline. With it, no piece on a fast disk is planned far ahead when
 /// a low load rises.
 const TARGET_BYTES_PER_BASELINE_MIN: u64 = 2 << 10;
@@ -141,7 +146,10 @@ impl Pacer {
     }
 
     pub(super) fn set_demand(&mut self, demand: PacingDemand, now: Monotonic) {
+        let rate_before = self.journal_inflow.bytes_per_second;
         self.journal_inflow.update(demand.journaled_bytes, now);
+        (self.budget).change_journal_inflow(rate_before, self.journal_inflow.bytes_per_second);
+
         self.bulk_inflow.update(demand.bulk_bytes, now);
         self.demand = demand;
     }
@@ -229,7 +237,10 @@ impl Pacer {
             bytes_in(baseline.mul_f64(ELASTIC_PIECE_BASELINES), rate)
                 .max(bytes_in(baseline, SLOW_DISK_BYTES_PER_SECOND))
         } else {
-            bytes_in(STEADY_PIECE_BASELINES * baseline, target_rate)
+            let efficient_bytes = bytes_in(STEADY_PIECE_INTERVAL_MIN, self.budget.journal_inflow())
+                .next_multiple_of(PIECE_BYTES_MIN)
+                .min(STEADY_PIECE_BYTES_EFFICIENT);
+            bytes_in(STEADY_PIECE_BASELINES * baseline, target_rate).max(efficient_bytes)
         };
 
         bytes = bytes.max(PIECE_BYTES_MIN);

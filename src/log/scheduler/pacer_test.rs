@@ -193,3 +193,31 @@ fn evenly_spaced_uploads_outrun_the_inflow_and_do_not_pause_on_a_full_disk() {
     demand.is_disk_full = true;
     assert_eq!(time(demand), Duration::ZERO);
 }
+
+#[test]
+fn more_cores_do_not_settle_the_same_bytes_in_more_pieces() {
+    let piece_bytes = |core_count: u64| {
+        let budget = Arc::default();
+        let demand = PacingDemand {
+            journaled_bytes: 120 * MIB / core_count,
+            ..steady_demand()
+        };
+        let mut pacers = Vec::from_iter((0..core_count).map(|_| pacer(&budget, demand)));
+        let at_full_load = pacers[0].piece_bytes(WorkKind::Settling, START);
+
+        for other in &mut pacers[1..] {
+            other.set_demand(demand, START + ms(1000));
+        }
+        (
+            at_full_load,
+            pacers[0].piece_bytes(WorkKind::Settling, START),
+        )
+    };
+
+    assert_eq!(piece_bytes(1), (256 * KIB, 256 * KIB));
+    assert_eq!(
+        piece_bytes(8),
+        (256 * KIB, 64 * KIB),
+        "the others fall idle"
+    );
+}

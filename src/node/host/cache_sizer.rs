@@ -16,6 +16,8 @@ use crate::error::{Context, Error};
 
 /// The time between two readings of the free memory.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// That time while no cache has grown, so that there is nothing to give back.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A pool's size divided by this stays free, for the kernel and for other processes that grow.
 const RESERVE_DIVISOR: u64 = 10;
 /// The settings with which an operator fixes the size of the caches.
@@ -79,8 +81,9 @@ impl CacheSizer {
     fn run(&self, growth: &CacheGrowth) -> ! {
         let mut failed_count: u32 = 0;
         loop {
+            let has_grown = growth.grown_bytes().iter().any(|bytes| *bytes > 0);
             #[expect(clippy::disallowed_methods, reason = "this thread has no other work")]
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(if has_grown { INTERVAL } else { IDLE_INTERVAL });
 
             if let Some(bytes_max) = self.read_limit(growth) {
                 failed_count = 0;
