@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use corelog_base::Monotonic;
-use corelog_rt::timeout;
+use corelog_rt::{CacheArena, timeout};
 
 use crate::segment::cache::SegmentCache;
 use crate::{CacheGrowth, Log};
@@ -19,49 +19,60 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const UNUSED_TIME_MIN: Duration = Duration::from_secs(30);
 /// The memory by which the arena may exceed the cache's limit, for writes and reads in flight.
 const SLACK_BYTES: u64 = 32 << 20;
-/// The memory that one step returns to the kernel, which takes about 0.1 ms.
-const STEP_BYTES: usize = 1 << 20;
+/// The least memory that one step frees, which takes about 0.1 ms.
+const STEP_BYTES_MIN: u64 = 1 << 20;
+/// The rate at which a cache shrinks, however long the core's other tasks run between two steps.
+const SHRINK_BYTES_PER_SECOND: f64 = 4e9;
 
 /// Follows the limit of `growth` and reports the cache's size there, until the log closes.
 pub(crate) async fn monitor_cache(log: Log, growth: CacheGrowth) {
     let mut unused = UnusedMemory::default();
+    let mut step_bytes = STEP_BYTES_MIN;
+
     while !log.with(|state| state.disk.is_closing()) {
         let has_more = log.with(|state| {
             let cache = &mut state.cache;
-            cache.blocks.set_growth_bytes(growth.bytes_max());
-            unused.update(cache.arena.free_bytes(), log.rt.now());
-            let has_more = shrink_one_step(cache, &mut unused);
+            let has_shrunk = shrink(cache, growth.bytes_max(), step_bytes);
+            let has_released = unused.release_expired(&mut cache.arena, log.rt.now());
 
             let budget_bytes = cache.blocks.budget_bytes() + SLACK_BYTES;
             let grown_bytes = cache.arena.resident_bytes().saturating_sub(budget_bytes);
             growth.report_grown_bytes(log.rt.core(), grown_bytes);
-            has_more
+            has_shrunk || has_released
         });
 
+        step_bytes = STEP_BYTES_MIN;
         if has_more {
+            let yielded_at = log.rt.now();
             log.rt.yield_now().await;
+            let waited = log.rt.now().since(yielded_at);
+            step_bytes += (waited.as_secs_f64() * SHRINK_BYTES_PER_SECOND) as u64;
         } else {
             let _ = timeout(&log.rt, CHECK_INTERVAL, log.wake.cache.notified()).await;
         }
     }
 }
 
-/// Returns some spare pages to the kernel, or else evicts a few blocks that exceed the limit.
-/// Returns false if neither was due.
-fn shrink_one_step(cache: &mut SegmentCache, unused: &mut UnusedMemory) -> bool {
-    let limit_bytes = cache.blocks.bytes_max().saturating_add(SLACK_BYTES);
-    let is_release_due = cache.arena.resident_bytes() > limit_bytes
-        || !cache.blocks.may_grow()
-        || unused.expired_bytes > 0;
-    if is_release_due {
-        let released_bytes = cache.arena.release(STEP_BYTES);
-        unused.expired_bytes = unused.expired_bytes.saturating_sub(released_bytes);
-        if released_bytes > 0 {
-            return true;
-        }
-    }
+/// Evicts and returns about `step_bytes` of the memory beyond a growth of `growth_bytes_max`.
+/// Returns false if there was nothing to do.
+fn shrink(cache: &mut SegmentCache, growth_bytes_max: u64, step_bytes: u64) -> bool {
+    // Unsent responses keep blocks alive that the cache has evicted. It makes room for those.
+    let used_bytes = cache.arena.resident_bytes() - cache.arena.free_bytes();
+    let pinned_bytes = used_bytes.saturating_sub(cache.blocks.bytes() + SLACK_BYTES);
+    (cache.blocks).set_growth_bytes(growth_bytes_max.saturating_sub(pinned_bytes));
+    let evicted_bytes = cache.blocks.evict_up_to(step_bytes);
 
-    cache.blocks.evict_up_to(STEP_BYTES as u64) > 0
+    let resident_bytes_max = match growth_bytes_max {
+        0 => 0,
+        _ => growth_bytes_max.saturating_add(cache.blocks.budget_bytes() + SLACK_BYTES),
+    };
+    let excess_bytes = cache
+        .arena
+        .resident_bytes()
+        .saturating_sub(resident_bytes_max);
+    let released_bytes = cache.arena.release(excess_bytes.min(step_bytes));
+
+    evicted_bytes + released_bytes > 0
 }
 
 /// The part of an arena's free memory that no buffer has needed for a while.
@@ -75,13 +86,18 @@ struct UnusedMemory {
 }
 
 impl UnusedMemory {
-    fn update(&mut self, free_bytes: u64, now: Monotonic) {
+    /// Returns one step of the expired memory to the kernel. Returns false if there was none.
+    fn release_expired(&mut self, arena: &mut CacheArena, now: Monotonic) -> bool {
+        let free_bytes = arena.free_bytes();
         self.free_bytes_min = self.free_bytes_min.min(free_bytes);
         self.expired_bytes = self.expired_bytes.min(free_bytes);
-
         if now.since(self.period_start) >= UNUSED_TIME_MIN {
             self.period_start = now;
             self.expired_bytes = std::mem::replace(&mut self.free_bytes_min, free_bytes);
         }
+
+        let released_bytes = arena.release(self.expired_bytes.min(STEP_BYTES_MIN));
+        self.expired_bytes = self.expired_bytes.saturating_sub(released_bytes);
+        released_bytes > 0
     }
 }

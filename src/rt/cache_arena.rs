@@ -82,28 +82,37 @@ impl CacheArena {
         self.resident.bytes() as u64
     }
 
-    /// Returns the pages of one free range to the kernel, at most `bytes_max` of them rounded up to
-    /// the alignment. Returns their size, which is 0 if nothing is free.
-    pub fn release(&mut self, bytes_max: usize) -> u64 {
+    /// Returns `bytes` of free memory to the kernel, rounded up to the alignment, or all if less is
+    /// free. Returns how much that was.
+    pub fn release(&mut self, bytes: u64) -> u64 {
         self.collect_returned();
-        let bytes_max = bytes_max.next_multiple_of(AlignedBuf::ALIGNMENT);
-        let Some(range) = self.resident.take_shortest(bytes_max) else {
-            return 0;
-        };
+        let wanted_bytes = self.resident.bytes().min(bytes as usize);
+        let wanted_bytes = wanted_bytes.next_multiple_of(AlignedBuf::ALIGNMENT);
 
-        // A page may be larger than the alignment, and then hold a part of a neighbour.
+        let mut released_bytes = 0;
+        while released_bytes < wanted_bytes
+            && let Some(range) = self.resident.take_shortest(wanted_bytes - released_bytes)
+        {
+            released_bytes += range.len();
+            self.vacate(range);
+        }
+        released_bytes as u64
+    }
+
+    /// Makes a free range vacant, and returns its pages to the kernel.
+    fn vacate(&mut self, range: Range<usize>) {
+        // A page may be larger than the alignment. It goes when its last part becomes vacant.
         let page_bytes = sys::page_bytes();
-        let pages = range.start.next_multiple_of(page_bytes)..range.end / page_bytes * page_bytes;
-        if !pages.is_empty() {
-            let start = with_exposed_provenance_mut(pages.start);
+        let vacant = self.vacant.add(range.clone());
+        let start = (range.start / page_bytes).max(vacant.start.div_ceil(page_bytes)) * page_bytes;
+        let end = range.end.div_ceil(page_bytes).min(vacant.end / page_bytes) * page_bytes;
+
+        if start < end {
+            let address = with_exposed_provenance_mut(start);
             // SAFETY: these pages are mapped, and no buffer uses them. After a failure they only
             // stay in memory.
-            unsafe { libc::madvise(start, pages.len(), libc::MADV_DONTNEED) };
+            unsafe { libc::madvise(address, end - start, libc::MADV_DONTNEED) };
         }
-
-        let bytes = range.len() as u64;
-        self.vacant.add(range);
-        bytes
     }
 
     /// Makes the ranges of dropped buffers available again.
@@ -222,7 +231,7 @@ mod tests {
         std::thread::spawn(move || drop(dropped)).join().unwrap();
         assert_eq!(bytes_in_memory(start, 3 * MIB), 3 * MIB);
 
-        let released = [(); 3].map(|()| arena.release(MIB) as usize);
+        let released = [(); 3].map(|()| arena.release(MIB as u64) as usize);
 
         assert_eq!(released, [MIB, MIB, 0]);
         assert_eq!(bytes_in_memory(start, 3 * MIB), MIB);

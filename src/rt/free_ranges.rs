@@ -19,10 +19,10 @@ impl FreeRanges {
         self.bytes
     }
 
-    /// Adds a range that overlaps no other.
-    pub(crate) fn add(&mut self, mut range: Range<usize>) {
+    /// Adds a range that overlaps no other, and returns it as merged with its neighbours.
+    pub(crate) fn add(&mut self, mut range: Range<usize>) -> Range<usize> {
         if range.is_empty() {
-            return;
+            return range;
         }
 
         if let Some((&start, &end)) = self.ends.range(..range.end).next_back() {
@@ -38,6 +38,7 @@ impl FreeRanges {
         self.bytes += range.len();
         self.ends.insert(range.start, range.end);
         self.by_length.insert((range.len(), range.start));
+        range
     }
 
     /// Takes exactly `bytes` from the shortest range that has them.

@@ -85,6 +85,36 @@ fn memory_goes_back_at_once_below_a_lower_limit_and_later_after_a_deletion() {
 }
 
 #[test]
+fn the_cache_makes_room_for_evicted_blocks_that_responses_hold() {
+    in_simulation(|rt, path| async move {
+        let (options, growth) = growing(&path);
+        growth.set_bytes_max(60 * MIB);
+        let log = create(&rt, options, 256 * MIB).await;
+        fill(&log, 900).await;
+
+        let mut unsent = Vec::new();
+        for index in 0..880 {
+            let from = Offset(index * RECORDS);
+            let read = log.read(GROUP, from, from.plus(RECORDS), 1 << 20, true);
+            let Ok(BatchRead::Disk(plan)) = read else {
+                panic!("{from} is settled");
+            };
+            unsent.push(plan.run(&log).await.unwrap());
+        }
+        for index in 901..=2000 {
+            write_ahead(&log, index..=index, SIZE).await;
+            log.settle_all(GROUP).await.unwrap();
+        }
+        rt.sleep(Duration::from_millis(150)).await;
+
+        let stats = log.core_stats();
+        assert!(stats.block_cache_bytes < 50 * MIB, "{stats:?}");
+        assert!(growth.grown_bytes()[0] <= 61 * MIB, "{growth:?}");
+        log.close().await.unwrap();
+    });
+}
+
+#[test]
 fn the_scrubber_finds_corruption_below_cached_records() {
     in_temp_dir(|rt, path| async move {
         let (mut options, _) = growing(&path);

@@ -54,7 +54,7 @@ class Node:
 
     def run(self, words):
         command = [BINARY, *words.split(), "-b", f"127.0.0.1:{self.port}"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+        done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
         assert done.returncode == 0, f"{words}: {done.stderr}"
         return done.stdout
 

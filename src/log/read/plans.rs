@@ -312,7 +312,7 @@ impl ReadPlan {
         }
 
         self.record_progress(segment, &batches, began);
-        batches.copy_if_sparse(pinned_bytes);
+        batches.copy_if_sparse(pinned_bytes, segment.cached_bytes_before(position));
         Ok(SegmentRead {
             batches: batches.buffers,
             next_batch_bytes,
@@ -398,12 +398,15 @@ impl CollectedBatches {
     }
 
     /// Copies the batches into a new buffer if they fill less than half of the `pinned_bytes` of
-    /// blocks that they keep allocated.
+    /// blocks that they keep allocated, or less than a third together with the `skipped_bytes` at
+    /// the start of the first block. A full fetch usually begins inside a block, and isn't copied.
     ///
     /// A client may hold the batches for a long time. They could pin blocks of a hundred times
     /// their size, which no cache accounts for any more.
-    fn copy_if_sparse(&mut self, pinned_bytes: u64) {
-        if self.total_bytes * 2 < pinned_bytes && !self.is_empty() {
+    fn copy_if_sparse(&mut self, pinned_bytes: u64, skipped_bytes: u64) {
+        let is_sparse = self.total_bytes * 2 < pinned_bytes
+            || self.total_bytes * 3 < pinned_bytes + skipped_bytes;
+        if is_sparse && !self.is_empty() {
             self.buffers = vec![Bytes::from(self.buffers.concat())];
         }
     }
@@ -557,12 +560,12 @@ impl EntryReadPlan {
 mod tests {
     use super::*;
 
-    fn check(bytes: usize, expects_pinned: bool) {
+    fn check(bytes: usize, skipped_bytes: u64, expects_pinned: bool) {
         let block = Bytes::from(vec![7; 1000]);
         let mut batches = CollectedBatches::default();
         batches.push(block.slice(100..100 + bytes / 2), Offset(1));
         batches.push(block.slice(100 + bytes / 2..100 + bytes), Offset(2));
-        batches.copy_if_sparse(1000);
+        batches.copy_if_sparse(1000 - skipped_bytes, skipped_bytes);
         let parts = batches.buffers.concat();
         assert_eq!(parts, block.slice(100..100 + bytes));
         drop(batches);
@@ -570,7 +573,7 @@ mod tests {
         let mut batches = CollectedBatches::default();
         batches.push(block.slice(..bytes), Offset(1));
         drop(block);
-        batches.copy_if_sparse(1000);
+        batches.copy_if_sparse(1000 - skipped_bytes, skipped_bytes);
         let part = batches.buffers.remove(0);
 
         // The only owner of an allocation can take it back, and so see its capacity.
@@ -582,9 +585,16 @@ mod tests {
 
     #[test]
     fn a_small_part_of_a_block_does_not_hold_the_block() {
-        check(100, false);
-        check(498, false);
-        check(500, true);
-        check(900, true);
+        check(100, 0, false);
+        check(498, 0, false);
+        check(500, 0, true);
+        check(900, 0, true);
+    }
+
+    #[test]
+    fn the_end_of_a_block_does_not_hold_the_block() {
+        check(100, 900, false);
+        check(332, 668, false);
+        check(334, 666, true);
     }
 }

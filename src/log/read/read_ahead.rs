@@ -73,6 +73,12 @@ impl SegmentReader {
         });
     }
 
+    /// Returns how many bytes precede `position` in its cached block.
+    pub(super) fn cached_bytes_before(&self, position: u64) -> u64 {
+        let block = (self.log).with(|state| state.cache.blocks.block_at(self.map.id(), position));
+        block.map_or(0, |block| position - block.start)
+    }
+
     /// Whether the first and the last byte of `range` are in the block cache.
     pub(super) fn is_cached(&self, range: Range<u64>) -> bool {
         let id = self.map.id();

@@ -3,6 +3,7 @@
 //! Each function takes `root`, the directory that contains `proc` and `sys`.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 /// The smallest number that cgroup v1 may show in place of "no limit".
@@ -51,7 +52,8 @@ pub(crate) fn memory_limit_bytes(root: &Path) -> u64 {
     let host_bytes = find_kib(&read(root.join("proc/meminfo")), "MemTotal:");
     let mut limit = host_bytes.unwrap_or(u64::MAX);
 
-    if let Some(MemoryCgroups { version, dirs }) = MemoryCgroups::find(root) {
+    let groups = read(root.join("proc/self/cgroup"));
+    if let Some(MemoryCgroups { version, dirs }) = MemoryCgroups::find(root, &groups) {
         for dir in dirs {
             limit = limit.min(read_number(dir.join(version.limit_files[0])).unwrap_or(u64::MAX));
         }
@@ -68,9 +70,17 @@ pub(crate) fn memory_pools(root: &Path) -> Option<Vec<MemoryPool>> {
         available_bytes: find_kib(&meminfo, "MemAvailable:")?,
     }];
 
-    pools.extend(allowed_numa_memory(root));
-    if let Some(cgroups) = MemoryCgroups::find(root) {
+    let status = read_if_present(root.join("proc/self/status"))?;
+    pools.extend(allowed_numa_memory(root, &status));
+    let groups = read_if_present(root.join("proc/self/cgroup"))?;
+    if let Some(cgroups) = MemoryCgroups::find(root, &groups) {
         pools.extend(cgroups.pools()?);
+    }
+
+    // Memory that has become free because this process was swapped out is not for it to take again.
+    let swapped_bytes = find_kib(&status, "VmSwap:").unwrap_or(0);
+    for pool in &mut pools {
+        pool.available_bytes = pool.available_bytes.saturating_sub(swapped_bytes);
     }
     Some(pools)
 }
@@ -86,9 +96,8 @@ pub(crate) fn tcp_socket_count(root: &Path) -> u64 {
 }
 
 impl MemoryCgroups {
-    /// Returns `None` if the kernel has no cgroups.
-    fn find(root: &Path) -> Option<Self> {
-        let groups = read(root.join("proc/self/cgroup"));
+    /// Finds the group from the text of `/proc/self/cgroup`. Returns `None` if it lists none.
+    fn find(root: &Path, groups: &str) -> Option<Self> {
         let group_with = |controllers: &str| {
             groups.lines().find_map(|line| {
                 let (_, rest) = line.split_once(':')?;
@@ -114,30 +123,33 @@ impl MemoryCgroups {
 
     /// Returns one pool per limit, or `None` as [`memory_pools`] does.
     fn pools(&self) -> Option<Vec<MemoryPool>> {
-        let mut limits = Vec::new();
+        let mut pools = Vec::new();
         for dir in &self.dirs {
-            let files = self.version.limit_files.iter();
-            let lowest = files.filter_map(|file| read_number(dir.join(file))).min();
-            limits.extend(lowest.map(|bytes| (dir, bytes)));
-        }
-
-        // A container can't see the groups above its own. v1 reports their lowest limit. v2 reports
-        // nothing, so a container without a limit of its own may still have one.
-        let top = self.dirs.last()?;
-        if self.version.mount == CGROUP_V1.mount {
-            let statistics = read(top.join("memory.stat"));
-            limits.push((top, find_number(&statistics, "hierarchical_memory_limit")?));
-        } else {
-            let is_host_root =
-                top.join("cgroup.controllers").exists() && !top.join("cgroup.type").exists();
-            if limits.is_empty() && !is_host_root {
-                return None;
+            let mut limit_bytes = u64::MAX;
+            for file in self.version.limit_files {
+                let text = read_if_present(dir.join(file))?;
+                limit_bytes = limit_bytes.min(text.trim().parse().unwrap_or(u64::MAX));
+            }
+            if limit_bytes < UNLIMITED_BYTES_MIN {
+                pools.push(self.pool(dir, limit_bytes)?);
             }
         }
 
-        limits.retain(|(_, bytes)| *bytes < UNLIMITED_BYTES_MIN);
-        let pools = limits.into_iter().map(|(dir, bytes)| self.pool(dir, bytes));
-        pools.collect()
+        // A container can't see the groups above its own, nor how much of their limits others use.
+        let top = self.dirs.last()?;
+        let may_have_hidden_limit = if self.version.mount == CGROUP_V1.mount {
+            let lowest = find_number(&read(top.join("memory.stat")), "hierarchical_memory_limit")?;
+            lowest < UNLIMITED_BYTES_MIN && pools.iter().all(|pool| pool.total_bytes > lowest)
+        } else {
+            // v2 reports nothing about them. Only the host's root has no type.
+            let is_host_root =
+                top.join("cgroup.controllers").exists() && !top.join("cgroup.type").exists();
+            pools.is_empty() && !is_host_root
+        };
+        if may_have_hidden_limit {
+            return None;
+        }
+        Some(pools)
     }
 
     /// Returns the pool of the group in `dir`, which has this limit.
@@ -154,14 +166,13 @@ impl MemoryCgroups {
 }
 
 /// Returns the memory of the NUMA nodes that the process's cpuset allows, unless it allows all.
-fn allowed_numa_memory(root: &Path) -> Option<MemoryPool> {
+fn allowed_numa_memory(root: &Path, status: &str) -> Option<MemoryPool> {
     let nodes_dir = root.join("sys/devices/system/node");
     let all_nodes = parse_list(&read(nodes_dir.join("has_memory")))?;
     if all_nodes.len() == 1 {
         return None;
     }
 
-    let status = read(root.join("proc/self/status"));
     let mut lines = status.lines();
     let allowed = parse_list(lines.find_map(|line| line.strip_prefix("Mems_allowed_list:"))?)?;
     if all_nodes.iter().all(|node| allowed.contains(node)) {
@@ -194,6 +205,15 @@ fn parse_list(text: &str) -> Option<Vec<u16>> {
 /// Returns the text of a file, which is empty if the file can't be read.
 fn read(path: PathBuf) -> String {
     fs::read_to_string(path).unwrap_or_default()
+}
+
+/// Returns the text of a file, which is empty if there is no such file. Returns `None` after any
+/// other error, which says nothing about a limit.
+fn read_if_present(path: PathBuf) -> Option<String> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Some(String::new()),
+        text => text.ok(),
+    }
 }
 
 fn read_number(path: PathBuf) -> Option<u64> {

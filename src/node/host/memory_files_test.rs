@@ -108,7 +108,27 @@ fn a_container_counts_on_limits_above_its_own_group() {
             "hierarchical_memory_limit 2000\n",
         ),
     ];
-    assert_eq!(pools(&v1), Some(vec![HOST, (2000, 1500)]));
+    assert_eq!(pools(&v1), None);
+    let own_limit = ("sys/fs/cgroup/memory/memory.limit_in_bytes", "2000\n");
+    let limited = [&v1[..], &[own_limit]].concat();
+    assert_eq!(pools(&limited), Some(vec![HOST, (2000, 1500)]));
+}
+
+#[test]
+fn swapped_memory_is_not_available_and_an_unreadable_limit_is_not_absent() {
+    let status = ("proc/self/status", "VmSwap:\t 2 kB\n");
+    assert_eq!(pools(&[MEMINFO, status]), Some(vec![(8192, 4096)]));
+
+    let unreadable = [
+        MEMINFO,
+        ("proc/self/cgroup", "0::/broker\n"),
+        ("sys/fs/cgroup/cgroup.controllers", "memory\n"),
+        (
+            "sys/fs/cgroup/broker/memory.max/a-directory-fails-the-read",
+            "",
+        ),
+    ];
+    assert_eq!(pools(&unreadable), None);
 }
 
 #[test]

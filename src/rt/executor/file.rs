@@ -44,7 +44,7 @@ impl<R: Reactor> Drop for SharedFile<R> {
             self.core.blocking_thread().drop_in_background(file);
         } else if self.access != FileAccess::Read {
             // A writer's close trims preallocated blocks. This thread releases the file's lock
-            // before it opens the file for the next writer.
+            // before it opens the file for the next writer, provided that this drop comes first.
             self.core.opener_thread().drop_in_background(file);
         }
     }
