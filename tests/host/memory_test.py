@@ -93,15 +93,15 @@ class MemoryTest(unittest.TestCase):
         self.assertEqual([node.process.poll() for node in nodes], [None] * 3)
 
     def test_a_core_that_is_saturated_shrinks_its_cache_in_time(self):
-        wrapper = self.create_cgroup(1800 * MIB)
+        wrapper = self.create_cgroup(2400 * MIB)
         node = Node(self, self.folder, SMALL_BUDGETS, wrapper=wrapper)
-        self.fill([node], 900 * MIB)
+        self.fill([node], 1400 * MIB)
 
         # Checking gzip takes long, so each pass through the core's tasks does.
         batches_before = node.metric("produced_batches_total")
         node.start_load("compressed", "--connections 64 --rate max --batch 100 --compression gzip")
         wait_until(lambda: node.metric("produced_batches_total") > batches_before + 1000, "the load runs")
-        self.take_memory(wrapper, 1100 * MIB)
+        self.take_memory(wrapper, 1700 * MIB)
 
         self.assertIsNone(node.process.poll())
 
