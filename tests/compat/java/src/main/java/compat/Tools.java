@@ -60,8 +60,10 @@ public final class Tools {
       System.setErr(captured);
       int code = run(words, captured);
       captured.flush();
-      out.println(code + " " + said.size());
-      said.writeTo(out);
+      // A tool's threads may go on printing, so the count and the bytes must come from one reading.
+      byte[] printed = said.toByteArray();
+      out.println(code + " " + printed.length);
+      out.writeBytes(printed);
       out.flush();
     }
   }
