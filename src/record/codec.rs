@@ -98,11 +98,10 @@ pub fn compress(codec: Codec, bytes: &[u8]) -> Vec<u8> {
 /// [`ErrorKind::Codec`] if the input is invalid for this codec, and [`ErrorKind::TooLarge`] if the
 /// output exceeds the limit.
 pub fn decompress_capped(codec: Codec, bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, Error> {
-    if codec == Codec::Zstd {
-        return zstandard::decompress(bytes, bytes_max);
-    }
+    // Callers reserve memory for one output, so the thread must not hold a second one.
+    drop(SPARE_OUTPUT.take());
 
-    let mut output = CappedOutput::new(Vec::new(), bytes, bytes_max);
+    let mut output = CappedOutput::new(Vec::new(), bytes_max);
     output.decompress(codec, bytes)?;
     Ok(output.finish())
 }
@@ -115,12 +114,7 @@ pub(crate) fn inspect_decompressed<T>(
     bytes_max: usize,
     inspect: impl FnOnce(&[u8]) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    // zstd clears no buffer, and needs one for its entire output from the start.
-    if codec == Codec::Zstd {
-        return inspect(&zstandard::decompress(bytes, bytes_max)?);
-    }
-
-    let mut output = CappedOutput::new(SPARE_OUTPUT.take(), bytes, bytes_max);
+    let mut output = CappedOutput::new(SPARE_OUTPUT.take(), bytes_max);
     let result = (output.decompress(codec, bytes)).and_then(|()| inspect(output.written_since(0)));
     if output.buffer.capacity() <= DOUBLING_BYTES_MAX {
         SPARE_OUTPUT.set(output.buffer);
@@ -172,16 +166,8 @@ pub(crate) struct CappedOutput {
 }
 
 impl CappedOutput {
-    /// Creates an empty output in `buffer`, with room for the usual output of `input`. So it rarely
-    /// has to be copied into a larger one.
-    fn new(mut buffer: Vec<u8>, input: &[u8], bytes_max: usize) -> Self {
-        let usual_bytes = input.len().saturating_mul(USUAL_COMPRESSION_RATIO_MAX);
-        let capacity = usual_bytes.min(DOUBLING_BYTES_MAX).next_power_of_two();
-        let capacity = capacity.min(bytes_max);
-        if buffer.capacity() < capacity {
-            buffer = Vec::with_capacity(capacity);
-        }
-
+    /// Creates an empty output in `buffer`.
+    fn new(buffer: Vec<u8>, bytes_max: usize) -> Self {
         Self {
             buffer,
             len: 0,
@@ -189,15 +175,34 @@ impl CappedOutput {
         }
     }
 
-    /// Appends the output of a codec other than zstd.
+    /// Fills the empty output with the decompressed `bytes`.
     fn decompress(&mut self, codec: Codec, bytes: &[u8]) -> Result<(), Error> {
         match codec {
             Codec::None => (self.extend(bytes.len())).map(|(_, new)| new.copy_from_slice(bytes)),
-            Codec::Gzip => gzip::decompress(bytes, self),
-            Codec::Snappy => snappy::decompress(bytes, self),
-            Codec::Lz4 => lz4::decompress(bytes, self),
-            Codec::Zstd => unreachable!("zstd allocates its own output"),
+            Codec::Gzip => gzip::decompress(bytes, self.reserve_for(bytes)),
+            Codec::Snappy => snappy::decompress(bytes, self.reserve_for(bytes)),
+            Codec::Lz4 => lz4::decompress(bytes, self.reserve_for(bytes)),
+            Codec::Zstd => {
+                // zstd allocates its own buffer, which it need not clear.
+                self.buffer = Vec::new();
+                self.buffer = zstandard::decompress(bytes, self.bytes_max)?;
+                self.len = self.buffer.len();
+                Ok(())
+            }
         }
+    }
+
+    /// Makes room in the empty output for the usual output of `input`, so that it rarely has to be
+    /// copied into a larger buffer.
+    fn reserve_for(&mut self, input: &[u8]) -> &mut Self {
+        let usual_bytes = input.len().saturating_mul(USUAL_COMPRESSION_RATIO_MAX);
+        let capacity = usual_bytes.min(DOUBLING_BYTES_MAX).next_power_of_two();
+        let capacity = capacity.min(self.bytes_max);
+        if self.buffer.capacity() < capacity {
+            self.buffer = Vec::new();
+            self.buffer.reserve_exact(capacity);
+        }
+        self
     }
 
     /// Returns how many more bytes fit within the limit.

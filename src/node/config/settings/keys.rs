@@ -470,12 +470,12 @@ pub const SETTING_KEYS: &[SettingKey] = &[
     ),
     log_bytes!(
         "log.tail_cache_bytes",
-        "memory for recent records; setting it stops the cache from growing (64 MiB, less if memory is short)",
+        "memory for recent records (64 MiB, less if memory is short)",
         tail_cache_bytes_max >= 0
     ),
     log_bytes!(
         "log.block_cache_bytes",
-        "memory for older records; setting it stops the cache from growing (64 MiB, and what the machine has free)",
+        "memory for older records, which grows into free memory unless this or log.tail_cache_bytes is set (64 MiB, less if memory is short)",
         block_cache_bytes_max >= 1 << 20
     ),
     log_bytes!(
