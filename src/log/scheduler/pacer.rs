@@ -38,6 +38,8 @@ const STEADY_PIECE_BASELINES: u32 = 2;
 /// The shortest mean time between two such pieces of all cores together. An extending write costs
 /// tens of microseconds of CPU time, so more cores must not divide the same bytes into more pieces.
 const STEADY_PIECE_INTERVAL_MIN: Duration = Duration::from_millis(2);
+/// The bound on that time in baselines. Longer pieces would lengthen the tail of a fast disk.
+const STEADY_INTERVAL_BASELINES_MAX: u32 = 5;
 /// The size up to which pieces grow for that reason. Their bytes then cost more than their number.
 const STEADY_PIECE_BYTES_EFFICIENT: u64 = 256 << 10;
 /// The lowest target rate per baseline. With it, no piece on a fast disk is planned far ahead when
@@ -237,9 +239,9 @@ impl Pacer {
             bytes_in(baseline.mul_f64(ELASTIC_PIECE_BASELINES), rate)
                 .max(bytes_in(baseline, SLOW_DISK_BYTES_PER_SECOND))
         } else {
-            let efficient_bytes = bytes_in(STEADY_PIECE_INTERVAL_MIN, self.budget.journal_inflow())
-                .next_multiple_of(PIECE_BYTES_MIN)
-                .min(STEADY_PIECE_BYTES_EFFICIENT);
+            let interval = STEADY_PIECE_INTERVAL_MIN.min(STEADY_INTERVAL_BASELINES_MAX * baseline);
+            let efficient_bytes =
+                bytes_in(interval, self.budget.journal_inflow()).min(STEADY_PIECE_BYTES_EFFICIENT);
             bytes_in(STEADY_PIECE_BASELINES * baseline, target_rate).max(efficient_bytes)
         };
 

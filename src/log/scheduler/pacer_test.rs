@@ -199,7 +199,7 @@ fn more_cores_do_not_settle_the_same_bytes_in_more_pieces() {
     let piece_bytes = |core_count: u64| {
         let budget = Arc::default();
         let demand = PacingDemand {
-            journaled_bytes: 120 * MIB / core_count,
+            journaled_bytes: 128 * MIB / core_count,
             ..steady_demand()
         };
         let mut pacers = Vec::from_iter((0..core_count).map(|_| pacer(&budget, demand)));
