@@ -58,6 +58,29 @@ fn recent_records_need_no_disk_whichever_way_they_were_written() {
 }
 
 #[test]
+fn no_gap_is_left_where_the_way_of_writing_changes() {
+    in_temp_dir(|rt, path| async move {
+        let (mut options, _) = growing(&path);
+        options.bulk.bytes_ahead_min = 0;
+        options.bulk.bytes_per_second_min = 0;
+        let log = create(&rt, options, 64 * MIB).await;
+
+        // The small batches go through the journal, and the large ones around it.
+        for index in 1..=40 {
+            let size = if index % 2 == 0 { SIZE } else { 2000 };
+            write_ahead(&log, index..=index, size).await;
+            log.settle_all(GROUP).await.unwrap();
+        }
+        read_all(&log, 0, 40 * RECORDS).await;
+
+        let stats = log.core_stats();
+        assert!(stats.bulk_bytes_written > 0 && stats.settled_bytes_written > 0);
+        assert_eq!(stats.disk_reads, 0);
+        log.close().await.unwrap();
+    });
+}
+
+#[test]
 fn memory_goes_back_at_once_below_a_lower_limit_and_later_after_a_deletion() {
     in_simulation(|rt, path| async move {
         let (options, growth) = growing(&path);

@@ -19,6 +19,7 @@ use crate::segment::block_cache::WrittenBuffer;
 use crate::segment::meta::SegmentId;
 use crate::state::bulk::{BulkRun, EntryPlacement};
 use crate::state::bulk_queue::TurnProgress;
+use crate::state::log_state::LogState;
 
 /// The maximum number of concurrent runs per group. One is laid out and checksummed while the disk
 /// writes another.
@@ -158,28 +159,17 @@ fn finish_run(
     id: SegmentId,
     pending: RunInFlight,
     result: io::Result<()>,
-    mut buf: AlignedBuf,
+    buf: AlignedBuf,
 ) {
     let group = id.group;
     if let Err(error) = result {
         return fail_run(log, group, &error);
     }
 
-    // The block gets exactly the run's batches, so that no reader has to join two blocks.
     let bytes = to_u64(buf.len());
-    let start = &pending.run.start;
-    let new_position = start.position;
-    buf.set_len(pending.run.buffer_bytes());
-    let written = WrittenBuffer {
-        buf,
-        position: new_position - to_u64(start.tail.len()),
-        skipped_bytes: start.tail.len(),
-    };
-
     let now = log.rt.now();
     log.with(|state| {
-        state.cache.blocks.evict_from(id, new_position);
-        state.finish_write_buffer(id, written);
+        cache_run(state, id, &pending.run, buf);
 
         let journaled = pending.run.journaled_bytes.min(bytes);
         state.stats.settled_bytes_written += journaled;
@@ -188,6 +178,26 @@ fn finish_run(
         state.complete_run(group, &pending.run, pending.placements, now);
     });
     log.wake.write.notify();
+}
+
+/// Passes the buffer of a written run to the block cache. The block ends with the run's last batch,
+/// so that no reader has to join two blocks.
+fn cache_run(state: &mut LogState, id: SegmentId, run: &BulkRun, mut buf: AlignedBuf) {
+    let start = &run.start;
+    let position = start.position - to_u64(start.tail.len());
+    state.cache.blocks.evict_from(id, start.position);
+
+    // An earlier run has cached the tail. A settle cycle has left it only in the map.
+    let earlier_block = state.cache.blocks.block_at(id, position);
+    let is_tail_cached = earlier_block.is_some_and(|block| block.end == start.position);
+
+    buf.set_len(run.buffer_bytes());
+    let written = WrittenBuffer {
+        buf,
+        position,
+        skipped_bytes: if is_tail_cached { start.tail.len() } else { 0 },
+    };
+    state.finish_write_buffer(id, written);
 }
 
 /// Handles a failed run, and wakes the journal writer and the receiver of events.
