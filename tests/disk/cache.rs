@@ -110,8 +110,11 @@ fn memory_goes_back_at_once_below_a_lower_limit_and_later_after_a_deletion() {
 #[test]
 fn the_cache_makes_room_for_evicted_blocks_that_responses_hold() {
     in_simulation(|rt, path| async move {
-        let (options, growth) = growing(&path);
+        let (mut options, growth) = growing(&path);
         growth.set_bytes_max(60 * MIB);
+        // Each batch is a run, and so a block of its own. One across two blocks would be copied.
+        options.bulk.bytes_ahead_min = 0;
+        options.bulk.bytes_per_second_min = 0;
         let log = create(&rt, options, 256 * MIB).await;
         fill(&log, 900).await;
 

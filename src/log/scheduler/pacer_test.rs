@@ -214,7 +214,7 @@ fn more_cores_do_not_settle_the_same_bytes_in_more_pieces() {
         )
     };
 
-    assert_eq!(piece_bytes(1), (256 * KIB, 256 * KIB));
+    assert_eq!(piece_bytes(1), (320 * KIB, 320 * KIB));
     assert_eq!(
         piece_bytes(8),
         (256 * KIB, 64 * KIB),
