@@ -204,11 +204,9 @@ impl<'a> Server<'a> {
         plan.logins = logins;
         plan.log_options.segment_files_max = resources.segment_files_max;
         plan.listener_options.connections_max = fitted.connections_max;
-        if self.process.is_some()
-            && let Some(sizer) =
-                CacheSizer::new(settings, cores, &peer_cores, fitted.connections_max)
-        {
-            plan.log_options.cache_growth = Some(sizer.start()?);
+        if self.process.is_some() {
+            let sizer = CacheSizer::new(settings, cores, &peer_cores, fitted.connections_max);
+            plan.log_options.cache_growth = sizer.start()?;
         }
 
         Ok(PreparedNode { plan, metadata_link: link, identity, member, peer_address })

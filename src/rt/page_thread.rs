@@ -14,8 +14,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use crate::cache_arena::PagePreparation;
+use crate::freed_memory::FreedMemory;
 use crate::numa::{self, NumaPlacement};
-use crate::{allocator, sys};
+use crate::sys;
 
 /// The unit of this thread's work: a huge page. The allocator refuses larger ones.
 const PAGE_BYTES: usize = 2 << 20;
@@ -35,8 +36,6 @@ const PERIOD: Duration = Duration::from_secs(5);
 const TRICKLE_REPORTS_MAX: u64 = 4;
 /// The reports per period from which there is load: 1.7 MB/s.
 const LOADED_REPORTS_MIN: u64 = 64;
-/// The time after which freed memory is returned even under load, which would mostly use it again.
-const RETENTION_MAX: Duration = Duration::from_secs(60);
 
 /// The reports to this process's page thread, once it runs.
 static REPORTS: OnceLock<PageReports> = OnceLock::new();
@@ -148,15 +147,18 @@ impl PageReports {
         if let Err(error) = sys::give_way_to_waking_threads() {
             tracing::debug!(%error, "cannot lower the priority of the thread for pages");
         }
-        // Otherwise the allocator returns memory on whichever core allocates next.
-        let returns_memory = allocator::set_memory_purge_delay(10 * RETENTION_MAX);
-        let mut returned_at = Instant::now();
+        let mut freed_memory = FreedMemory::take_over();
 
         loop {
             let period_end = Instant::now() + PERIOD;
             while Instant::now() < period_end
                 && let Ok(request) = requests.recv_deadline(period_end)
             {
+                // This comes first, because it would also return the pages that are prepared.
+                if let Some(freed_memory) = &mut freed_memory {
+                    freed_memory.return_if_too_large();
+                }
+
                 if request.placement.is_some() {
                     numa::move_to(request.placement);
                 }
@@ -167,9 +169,8 @@ impl PageReports {
             }
 
             let has_load = self.count.swap(0, Relaxed) >= LOADED_REPORTS_MIN;
-            if returns_memory && (!has_load || returned_at.elapsed() >= RETENTION_MAX) {
-                allocator::return_freed_memory();
-                returned_at = Instant::now();
+            if let Some(freed_memory) = &mut freed_memory {
+                freed_memory.return_if_unneeded(has_load);
             }
             for page in &self.recent_pages {
                 page.store(0, Relaxed);

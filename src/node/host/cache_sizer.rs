@@ -3,6 +3,9 @@
 //! A thread reads the kernel's numbers ten times per second. In each [pool](MemoryPool), it leaves
 //! free: a tenth of the pool, all budgets of the node, and the memory of the open connections. The
 //! budgets count in full even if they are in use, so the caches never take what a client may claim.
+//!
+//! While the caches can't grow, the node has no memory to spare. It then also limits the freed
+//! memory that its heap keeps.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,6 +31,8 @@ const FAILED_READINGS_MAX: u32 = 10;
 
 /// The memory that a node's clients and peers may claim at any time.
 pub(crate) struct CacheSizer {
+    /// Whether a setting fixes the size of the caches.
+    is_fixed: bool,
     core_count: u16,
     budget_bytes: u64,
     /// The most memory that one connection takes outside of the budgets.
@@ -37,34 +42,37 @@ pub(crate) struct CacheSizer {
 }
 
 impl CacheSizer {
-    /// Returns the sizer for a node whose budgets are final, or `None` if a setting fixes the
-    /// caches. `connections_max` is the limit per core.
+    /// Returns the sizer for a node whose budgets are final. `connections_max` is the limit per
+    /// core.
     pub(crate) fn new(
         settings: &NodeSettings,
         core_count: u16,
         peer_cores: &[u16],
         connections_max: u32,
-    ) -> Option<Self> {
-        if CACHE_KEYS.iter().any(|key| settings.is_set(key)) {
-            return None;
-        }
-
-        Some(Self {
+    ) -> Self {
+        Self {
+            is_fixed: CACHE_KEYS.iter().any(|key| settings.is_set(key)),
             core_count,
             budget_bytes: needed_bytes(settings, core_count, peer_cores),
             connection_bytes: connection_bytes(settings),
             connections_max: u64::from(connections_max) * u64::from(core_count),
-        })
+        }
     }
 
-    /// Starts the thread, which runs until the process ends. Returns the limit that it maintains.
+    /// Starts the thread, which runs until the process ends. Returns the limit that it maintains,
+    /// or `None` if a setting fixes the caches.
     ///
     /// # Errors
     /// If the thread can't be started.
-    pub(crate) fn start(self) -> Result<CacheGrowth, Error> {
+    pub(crate) fn start(self) -> Result<Option<CacheGrowth>, Error> {
+        corelog_rt::return_freed_memory_above(self.resident_bytes_max(0));
+        if self.is_fixed {
+            return Ok(None);
+        }
+
         let growth = CacheGrowth::new(self.core_count, 0);
         match self.read_limit(&growth) {
-            Some(bytes_max) => growth.set_bytes_max(bytes_max),
+            Some(bytes_max) => self.set_limit(&growth, bytes_max),
             None => tracing::info!(
                 "the cache of records doesn't grow, because this process can't see all limits on \
                  its memory: give its container a memory limit, or set log.block_cache_bytes"
@@ -75,7 +83,7 @@ impl CacheSizer {
         let thread = std::thread::Builder::new().name("cache-size".into());
         let started = thread.spawn(move || self.run(&thread_growth));
         started.context("start the thread that sizes the cache")?;
-        Ok(growth)
+        Ok(Some(growth))
     }
 
     fn run(&self, growth: &CacheGrowth) -> ! {
@@ -87,13 +95,25 @@ impl CacheSizer {
 
             if let Some(bytes_max) = self.read_limit(growth) {
                 failed_count = 0;
-                growth.set_bytes_max(bytes_max);
+                self.set_limit(growth, bytes_max);
             } else if failed_count < FAILED_READINGS_MAX {
                 failed_count += 1;
             } else {
-                growth.set_bytes_max(0);
+                self.set_limit(growth, 0);
             }
         }
+    }
+
+    fn set_limit(&self, growth: &CacheGrowth, growth_bytes_max: u64) {
+        growth.set_bytes_max(growth_bytes_max);
+        corelog_rt::return_freed_memory_above(self.resident_bytes_max(growth_bytes_max));
+    }
+
+    /// Returns the size of the process above which it keeps no freed memory. That leaves a quarter
+    /// of the budgets for a sudden load. There is none while the caches may grow, because they
+    /// shrink as the heap grows.
+    fn resident_bytes_max(&self, growth_bytes_max: u64) -> Option<u64> {
+        (growth_bytes_max == 0).then_some(self.budget_bytes / 4 * 3)
     }
 
     /// Returns how far each core's cache may grow now, or `None` if the free memory is not known.
@@ -147,6 +167,7 @@ mod tests {
     #[test]
     fn the_scarcest_pool_leaves_room_for_budgets_connections_and_the_reserve() {
         let sizer = CacheSizer {
+            is_fixed: false,
             core_count: 2,
             budget_bytes: 100,
             connection_bytes: 2,
@@ -177,11 +198,18 @@ mod tests {
 
     #[test]
     fn either_setting_fixes_the_caches() {
-        assert!(CacheSizer::new(&NodeSettings::default(), 2, &[], 64).is_some());
+        assert!(!CacheSizer::new(&NodeSettings::default(), 2, &[], 64).is_fixed);
         for key in CACHE_KEYS {
             let mut settings = NodeSettings::default();
             settings.set(key, "64MiB").unwrap();
-            assert!(CacheSizer::new(&settings, 2, &[], 64).is_none(), "{key}");
+            assert!(CacheSizer::new(&settings, 2, &[], 64).is_fixed, "{key}");
         }
+    }
+
+    #[test]
+    fn freed_memory_is_limited_only_while_the_caches_cannot_grow() {
+        let sizer = CacheSizer::new(&NodeSettings::default(), 1, &[], 64);
+        assert_eq!(sizer.resident_bytes_max(0), Some(564 << 20));
+        assert_eq!(sizer.resident_bytes_max(1), None);
     }
 }
