@@ -12,17 +12,20 @@ use crate::{allocator, sys};
 
 /// The time after which freed memory is returned even under load.
 const RETENTION_MAX: Duration = Duration::from_secs(60);
-/// The shortest time between two readings of the process's size.
-const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// After a return, the process must grow by the limit divided by this before the next one. So one
-/// that uses more than the limit doesn't return and fault in the same pages again and again.
-const GROWTH_DIVISOR: u64 = 8;
+/// The time between two readings of the process's size, while it has a limit.
+const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The growth after which a process above its limit returns memory again at once. Without it, one
+/// that uses more than the limit would return and fault in the same pages at each check.
+const GROWTH_BYTES_MIN: u64 = 32 << 20;
+/// The time after which a process above its limit returns memory again without having grown.
+const RETENTION_ABOVE_LIMIT: Duration = Duration::from_secs(5);
 
 /// The resident size of the process above which it keeps no freed memory.
 static RESIDENT_BYTES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
 
 /// Sets the resident size above which this process returns its freed memory, even under load.
-/// `None` removes that limit. It has no effect in a process without the page thread.
+/// `None` removes that limit. It has no effect in a process without the page thread, or if
+/// `MIMALLOC_PURGE_DELAY` is set.
 pub fn return_freed_memory_above(resident_bytes: Option<u64>) {
     RESIDENT_BYTES_MAX.store(resident_bytes.unwrap_or(u64::MAX), Relaxed);
 }
@@ -31,8 +34,8 @@ pub fn return_freed_memory_above(resident_bytes: Option<u64>) {
 pub(crate) struct FreedMemory {
     returned_at: Instant,
     size_checked_at: Instant,
-    /// The resident size of the process after the last return.
-    remaining_bytes: u64,
+    /// The smallest resident size of the process since the last return.
+    smallest_bytes: u64,
 }
 
 impl FreedMemory {
@@ -40,7 +43,7 @@ impl FreedMemory {
     /// core allocates next. Returns `None` if the operator has set the allocator's own delay.
     pub(crate) fn take_over() -> Option<Self> {
         let now = Instant::now();
-        let freed_memory = Self { returned_at: now, size_checked_at: now, remaining_bytes: 0 };
+        let freed_memory = Self { returned_at: now, size_checked_at: now, smallest_bytes: 0 };
         allocator::set_memory_purge_delay(10 * RETENTION_MAX).then_some(freed_memory)
     }
 
@@ -51,28 +54,40 @@ impl FreedMemory {
         }
     }
 
-    /// Returns the freed memory if the process has grown beyond its limit.
+    /// Returns when [`Self::return_if_too_large`] is due, or `None` if the process has no limit.
+    pub(crate) fn next_size_check(&self) -> Option<Instant> {
+        let has_limit = RESIDENT_BYTES_MAX.load(Relaxed) != u64::MAX;
+        has_limit.then(|| self.size_checked_at + SIZE_CHECK_INTERVAL)
+    }
+
+    /// Returns the freed memory if a check of the process's size is due, and finds it too large.
     pub(crate) fn return_if_too_large(&mut self) {
-        let bytes_max = RESIDENT_BYTES_MAX.load(Relaxed);
-        if bytes_max == u64::MAX || self.size_checked_at.elapsed() < SIZE_CHECK_INTERVAL {
+        let now = Instant::now();
+        if self.next_size_check().is_none_or(|due| now < due) {
             return;
         }
 
-        self.size_checked_at = Instant::now();
-        if resident_bytes().is_some_and(|bytes| self.is_too_large(bytes, bytes_max)) {
+        self.size_checked_at = now;
+        let bytes_max = RESIDENT_BYTES_MAX.load(Relaxed);
+        if resident_bytes().is_some_and(|bytes| self.record_size(bytes, bytes_max, now)) {
             self.return_now();
         }
     }
 
-    fn is_too_large(&self, resident_bytes: u64, bytes_max: u64) -> bool {
-        let grown_bytes = resident_bytes.saturating_sub(self.remaining_bytes);
-        resident_bytes > bytes_max && grown_bytes > bytes_max / GROWTH_DIVISOR
+    /// Records the size of the process, and returns whether it calls for a return.
+    fn record_size(&mut self, resident_bytes: u64, bytes_max: u64, now: Instant) -> bool {
+        // The cache gives its own pages back, so the process also shrinks between two returns.
+        self.smallest_bytes = self.smallest_bytes.min(resident_bytes);
+
+        let has_grown = resident_bytes - self.smallest_bytes >= GROWTH_BYTES_MIN;
+        let has_waited = now - self.returned_at >= RETENTION_ABOVE_LIMIT;
+        resident_bytes > bytes_max && (has_grown || has_waited)
     }
 
     fn return_now(&mut self) {
         allocator::return_freed_memory();
         self.returned_at = Instant::now();
-        self.remaining_bytes = resident_bytes().unwrap_or(self.remaining_bytes);
+        self.smallest_bytes = resident_bytes().unwrap_or(self.smallest_bytes);
     }
 }
 
@@ -88,18 +103,37 @@ fn resident_bytes() -> Option<u64> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_process_above_its_limit_must_grow_between_two_returns() {
-        let is_too_large = |remaining_bytes, resident_bytes| {
-            let now = Instant::now();
-            let freed = FreedMemory { returned_at: now, size_checked_at: now, remaining_bytes };
-            freed.is_too_large(resident_bytes, 800)
-        };
+    /// Returns whether the last of these sizes calls for a return. The limit is 800 MiB, and the
+    /// first size is that after the previous return, which was `seconds` ago.
+    fn is_return_due(sizes_mib: &[u64], seconds: u64) -> bool {
+        let returned_at = Instant::now();
+        let smallest_bytes = sizes_mib[0] << 20;
+        let mut freed = FreedMemory { returned_at, size_checked_at: returned_at, smallest_bytes };
 
-        assert!(!is_too_large(0, 800));
-        assert!(is_too_large(0, 801));
-        assert!(!is_too_large(900, 1000));
-        assert!(is_too_large(900, 1001));
+        let now = returned_at + Duration::from_secs(seconds);
+        let mut is_due = false;
+        for mib in sizes_mib {
+            is_due = freed.record_size(mib << 20, 800 << 20, now);
+        }
+        is_due
+    }
+
+    #[test]
+    fn a_process_within_its_limit_keeps_freed_memory() {
+        assert!(!is_return_due(&[0, 800], 10));
+        assert!(is_return_due(&[0, 801], 0));
+    }
+
+    #[test]
+    fn a_process_above_its_limit_must_grow_or_wait_between_two_returns() {
+        assert!(!is_return_due(&[900, 931], 4));
+        assert!(is_return_due(&[900, 932], 0));
+        assert!(is_return_due(&[900, 900], 5));
+    }
+
+    #[test]
+    fn growth_counts_from_the_size_to_which_the_cache_has_shrunk() {
+        assert!(is_return_due(&[5000, 700, 801], 0));
     }
 
     #[test]

@@ -97,6 +97,19 @@ struct PageRequest {
     placement: Option<&'static NumaPlacement>,
 }
 
+impl PageRequest {
+    /// Faults the pages in, on their NUMA node.
+    fn run(self) {
+        if self.placement.is_some() {
+            numa::move_to(self.placement);
+        }
+        match self.pages {
+            Pages::Heap(page) => prepare_pages(page),
+            Pages::Arena(preparation) => preparation.run(),
+        }
+    }
+}
+
 /// The memory that the page thread is to prepare.
 enum Pages {
     /// This page of the heap, and those that follow it.
@@ -151,20 +164,17 @@ impl PageReports {
 
         loop {
             let period_end = Instant::now() + PERIOD;
-            while Instant::now() < period_end
-                && let Ok(request) = requests.recv_deadline(period_end)
-            {
+            while Instant::now() < period_end {
+                let size_check = freed_memory.as_ref().and_then(FreedMemory::next_size_check);
+                let deadline = size_check.map_or(period_end, |due| due.min(period_end));
+                let request = requests.recv_deadline(deadline);
+
                 // This comes first, because it would also return the pages that are prepared.
                 if let Some(freed_memory) = &mut freed_memory {
                     freed_memory.return_if_too_large();
                 }
-
-                if request.placement.is_some() {
-                    numa::move_to(request.placement);
-                }
-                match request.pages {
-                    Pages::Heap(page) => prepare_pages(page),
-                    Pages::Arena(preparation) => preparation.run(),
+                if let Ok(request) = request {
+                    request.run();
                 }
             }
 

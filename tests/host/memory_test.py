@@ -1,7 +1,10 @@
 """The block cache takes the free memory of a cgroup, and gives it back to a neighbour. It needs root."""
 
+import contextlib
 import os
+import resource
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -115,6 +118,23 @@ class MemoryTest(unittest.TestCase):
         # Metrics are up to a second old.
         time.sleep(1.5)
         self.assertLessEqual(node.metric("block_cache_bytes"), 16 * MIB)
+
+    def test_a_node_with_a_fixed_cache_returns_freed_memory_under_load(self):
+        # The budgets have 364 MiB, of which the caches have 24.
+        limit_bytes = (364 - 340 // 4) * MIB
+        descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
+        node = Node(self, self.folder, [*SMALL_BUDGETS, "log.block_cache_bytes=16MiB", "log.tail_cache_bytes=8MiB"])
+        node.start_load("events", "--batch 100 --rate 10000")
+        wait_until(lambda: node.metric("produced_bytes_total") > 20 * MIB, "the load runs")
+
+        with contextlib.ExitStack() as connections:
+            while node.resident_bytes() < limit_bytes + 20 * MIB:
+                connection = connections.enter_context(socket.create_connection(("127.0.0.1", node.port)))
+                # Most of a Produce request of version 7.
+                connection.sendall((30_000).to_bytes(4) + bytes([0, 0, 0, 7]) + bytes(29_000))
+
+        wait_until(lambda: node.resident_bytes() < limit_bytes, "the pages go back to the kernel", seconds=10)
 
 
 if __name__ == "__main__":

@@ -35,6 +35,8 @@ pub(crate) struct CacheSizer {
     is_fixed: bool,
     core_count: u16,
     budget_bytes: u64,
+    /// The part of the budgets that the caches of all cores have.
+    cache_bytes: u64,
     /// The most memory that one connection takes outside of the budgets.
     connection_bytes: u64,
     /// The limit on the connections of all cores together.
@@ -50,17 +52,21 @@ impl CacheSizer {
         peer_cores: &[u16],
         connections_max: u32,
     ) -> Self {
+        let log = &settings.log;
+        let core_cache_bytes = log.tail_cache_bytes_max + log.block_cache_bytes_max;
+
         Self {
             is_fixed: CACHE_KEYS.iter().any(|key| settings.is_set(key)),
             core_count,
             budget_bytes: needed_bytes(settings, core_count, peer_cores),
+            cache_bytes: u64::from(core_count) * core_cache_bytes,
             connection_bytes: connection_bytes(settings),
             connections_max: u64::from(connections_max) * u64::from(core_count),
         }
     }
 
-    /// Starts the thread, which runs until the process ends. Returns the limit that it maintains,
-    /// or `None` if a setting fixes the caches.
+    /// Limits the process's freed memory, and starts the thread, which runs until the process ends.
+    /// Returns the limit that it maintains. Fixed caches have no thread and no limit.
     ///
     /// # Errors
     /// If the thread can't be started.
@@ -110,10 +116,11 @@ impl CacheSizer {
     }
 
     /// Returns the size of the process above which it keeps no freed memory. That leaves a quarter
-    /// of the budgets for a sudden load. There is none while the caches may grow, because they
-    /// shrink as the heap grows.
+    /// of the budgets for a sudden load, not counting the caches, which are usually full. There is
+    /// no such size while the caches may grow, because they shrink as the heap grows.
     fn resident_bytes_max(&self, growth_bytes_max: u64) -> Option<u64> {
-        (growth_bytes_max == 0).then_some(self.budget_bytes / 4 * 3)
+        let spare_bytes = (self.budget_bytes - self.cache_bytes) / 4;
+        (growth_bytes_max == 0).then_some(self.budget_bytes - spare_bytes)
     }
 
     /// Returns how far each core's cache may grow now, or `None` if the free memory is not known.
@@ -170,6 +177,7 @@ mod tests {
             is_fixed: false,
             core_count: 2,
             budget_bytes: 100,
+            cache_bytes: 20,
             connection_bytes: 2,
             connections_max: 20,
         };
@@ -209,7 +217,7 @@ mod tests {
     #[test]
     fn freed_memory_is_limited_only_while_the_caches_cannot_grow() {
         let sizer = CacheSizer::new(&NodeSettings::default(), 1, &[], 64);
-        assert_eq!(sizer.resident_bytes_max(0), Some(564 << 20));
+        assert_eq!(sizer.resident_bytes_max(0), Some((752 - (752 - 128) / 4) << 20));
         assert_eq!(sizer.resident_bytes_max(1), None);
     }
 }
