@@ -19,7 +19,7 @@ import repairs
 from clusters import Cluster, CorelogNode, KafkaNode
 from loads import FEW, SINGLE, Load, batches, flat_out, steady, temporary_topic
 from matrix import parser_of
-from report import median
+from report import median_and_range
 from warm_up import compile_java, use_journals
 
 KINDS = {"corelog": CorelogNode, "kafka": KafkaNode}
@@ -89,7 +89,7 @@ class Record:
         return self.attempt(kind, part, work)
 
     def add(self, kind, what, value):
-        print(f"round {self.round + 1}: {kind}: {what}: {form(value)}", file=sys.stderr)
+        print(f"round {self.round + 1}: {kind}: {what}: {value:,g}", file=sys.stderr)
         self.rows.append({"cluster": kind, "round": self.round, "what": what, "value": value})
         with open(self.path, "w") as file:
             json.dump(self.rows, file, indent=1)
@@ -144,29 +144,16 @@ def one_round(options, record):
 
 
 def table(rows):
-    """A line for each figure: the median of all values, and the lowest and highest."""
+    """A line for each figure: the median, the range and the number of its values."""
     names = [name for name in KINDS if any(row["cluster"] == name for row in rows)]
     lines = ["| | " + " | ".join(names) + " |", "|---" * (len(names) + 1) + "|"]
     for what in dict.fromkeys(row["what"] for row in rows):
         cells = []
         for name in names:
-            values = [row for row in rows if (row["cluster"], row["what"]) == (name, what)]
-            cells.append(cell(values))
+            values = [row["value"] for row in rows if (row["cluster"], row["what"]) == (name, what)]
+            cells.append(f"{median_and_range(values)} of {len(values)}" if values else "–")
         lines.append(f"| {what} | " + " | ".join(cells) + " |")
     return "\n".join(lines)
-
-
-def form(value):
-    if value >= 100 or value == int(value):
-        return f"{value:,.0f}"
-    return f"{value:.1f}" if value >= 10 else f"{value:.2f}"
-
-
-def cell(rows):
-    if not rows:
-        return "–"
-    values = [row["value"] for row in rows]
-    return f"**{form(median(rows, 'value'))}** ({form(min(values))} to {form(max(values))}, {len(values)})"
 
 
 def parse(arguments=None):

@@ -96,19 +96,20 @@ def errors(result: dict[str, Any]) -> int:
     return sum(counted["requests_refused"].values()) + counted["requests_unanswered"] + counted["requests_unsent"]
 
 
-def valid_latencies(result: dict[str, Any]) -> dict[str, float]:
-    """Returns the share of late requests in an open loop, and its latencies in ms if the run is valid.
+def latencies_of(result: dict[str, Any]) -> dict[str, float]:
+    """Returns a run's percentiles in ms. The benchmark leaves out one for which it has too few samples."""
+    publish, end_to_end = result["publish_latency_us"] or {}, result["end_to_end_latency_us"] or {}
+    latencies = {"p50": publish.get("p50"), "p99": publish.get("p99"), "p99.9": publish.get("p99_9"), "end p99": end_to_end.get("p99")}
+    return {name: value / 1e3 for name, value in latencies.items() if value}
 
-    The benchmark leaves out a percentile for which it has too few samples.
-    """
+
+def valid_latencies(result: dict[str, Any]) -> dict[str, float]:
+    """Returns the share of late requests in an open loop, and its latencies if the run is valid."""
     counted = result["counted"]
     figures = {"late": 100 * counted["requests_late"] / max(counted["requests_scheduled"], 1)}
     if not (result["valid"] and result["held"]):
         return figures
-
-    publish, end_to_end = result["publish_latency_us"] or {}, result["end_to_end_latency_us"] or {}
-    latencies = {"p50": publish.get("p50"), "p99": publish.get("p99"), "p99.9": publish.get("p99_9"), "end p99": end_to_end.get("p99")}
-    return figures | {name: value / 1e3 for name, value in latencies.items() if value}
+    return figures | latencies_of(result)
 
 
 def checked(result: dict[str, Any]) -> dict[str, Any]:

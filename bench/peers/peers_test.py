@@ -30,8 +30,8 @@ class Peers(unittest.TestCase):
         rows += [{"cluster": "kafka", "what": what, "value": 9000} for what in ("pause, ms", "errors")]
         self.assertEqual(cluster.table(rows).splitlines(), [
             "| | corelog | kafka |", "|---|---|---|",
-            "| pause, ms | **61.5** (60 to 1,200, 3) | **9,000** (9,000 to 9,000, 1) |",
-            "| errors | – | **9,000** (9,000 to 9,000, 1) |",
+            "| pause, ms | 62 (60–1,200) of 3 | 9,000 of 1 |",
+            "| errors | – | 9,000 of 1 |",
         ])
 
     def test_a_percentile_is_read_of_few_samples(self):

@@ -8,7 +8,6 @@ import contextlib
 import itertools
 import json
 import os
-import statistics
 import tempfile
 import threading
 import time
@@ -22,6 +21,7 @@ from clusters import Cluster, CorelogNode
 from latency import BESIDE_MEGABYTES_PER_SECOND, PARTITIONS, open_loop
 from loads import SIZE, Figures, Load
 from matrix import parser_of
+from report import median_and_range
 from store import Store
 
 TOPIC = "tiered"
@@ -196,7 +196,7 @@ def main() -> None:
                 runs.setdefault(name, []).append(value)
         for name, values in runs.items():
             each = ", ".join(f"{value:.2f}" for value in values)
-            print(f"| {name} | {statistics.median(values):.2f} | {each} |", flush=True)
+            print(f"| {name} | {median_and_range(values)} | {each} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -36,6 +36,7 @@ from loads import (
     Load,
     checked,
     flat_out,
+    latencies_of,
     temporary_topic,
     valid_latencies,
 )
@@ -60,10 +61,7 @@ def arguments_of(load: str) -> tuple[int, list[str]]:
 
 
 def figures_of(result: dict[str, Any]) -> dict[str, float]:
-    """The benchmark leaves out a percentile for which it has too few samples."""
-    latency = result["publish_latency_us"] or {}
-    names = {"p50": "p50", "p99": "p99", "p99.9": "p99_9"}
-    return {"rate": result["rate_per_s"]} | {name: latency[key] / 1e3 for name, key in names.items() if latency.get(key)}
+    return {"rate": result["rate_per_s"]} | latencies_of(result)
 
 
 def measure(cluster: Cluster, options: Namespace, load: str, *settings: str) -> dict[str, float]:
