@@ -69,6 +69,14 @@ class MemoryTest(unittest.TestCase):
         self.addCleanup(neighbour.kill)
         self.assertEqual(neighbour.stdout.readline(), b"taken\n", "the kernel has killed the neighbour")
 
+    def send_partial_requests(self, node, until_resident_bytes):
+        """Opens connections that each hold most of a request, and then closes all of them."""
+        with contextlib.ExitStack() as connections:
+            while node.resident_bytes() < until_resident_bytes:
+                connection = connections.enter_context(socket.create_connection(("127.0.0.1", node.port)))
+                produce_version_7 = bytes([0, 0, 0, 7])
+                connection.sendall((30_000).to_bytes(4) + produce_version_7 + bytes(29_000))
+
     def test_the_cache_grows_with_the_load_and_yields_to_a_neighbour(self):
         wrapper = self.create_cgroup(1800 * MIB)
         node = Node(self, self.folder, [*SMALL_BUDGETS, "log.scrub_bytes_per_second=0"], wrapper=wrapper)
@@ -128,13 +136,10 @@ class MemoryTest(unittest.TestCase):
         node.start_load("events", "--batch 100 --rate 10000")
         wait_until(lambda: node.metric("produced_bytes_total") > 20 * MIB, "the load runs")
 
-        with contextlib.ExitStack() as connections:
-            while node.resident_bytes() < limit_bytes + 20 * MIB:
-                connection = connections.enter_context(socket.create_connection(("127.0.0.1", node.port)))
-                # Most of a Produce request of version 7.
-                connection.sendall((30_000).to_bytes(4) + bytes([0, 0, 0, 7]) + bytes(29_000))
-
-        wait_until(lambda: node.resident_bytes() < limit_bytes, "the pages go back to the kernel", seconds=10)
+        # One return could be a coincidence.
+        for _ in range(3):
+            self.send_partial_requests(node, until_resident_bytes=limit_bytes + 20 * MIB)
+            wait_until(lambda: node.resident_bytes() < limit_bytes, "the pages go back to the kernel", seconds=10)
 
 
 if __name__ == "__main__":
