@@ -79,6 +79,8 @@ fn batches_outlive_the_map_of_a_segment_in_which_nothing_is_settled() {
             log.request_compaction(GROUP, TimestampMs(i64::MAX / 2), Offset(0));
             rt.sleep(Duration::from_millis(1)).await;
         }
+        // While the roll still holds the group's files, batches would go through the journal.
+        log.settle_all(GROUP).await.unwrap();
 
         let entries = (2..=6).map(|index| batch_entry(index, SIZE)).collect();
         log.append(GROUP, entries, None).unwrap();

@@ -1,8 +1,9 @@
 //! Helpers for the tests of a log on a real file system.
 
 use std::future::Future;
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Once, mpsc};
 
 use bytes::Bytes;
 pub(crate) use corelog_barelog::{GROUP, TOPIC};
@@ -12,10 +13,24 @@ use corelog_rt::{CorePlan, Runtime};
 
 pub(crate) const PARTITION: PartitionIndex = PartitionIndex(2);
 
+/// Also writes each panic's message past the test harness. A panic on a core aborts the process,
+/// and the output that the harness has captured is lost.
+fn print_panics_at_once() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
+        let previous = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            let _ = writeln!(std::io::stderr(), "{panic}");
+            previous(panic);
+        }));
+    });
+}
+
 /// Runs `body` on one core of the io_uring runtime, with a new temporary directory.
 pub(crate) fn in_temp_dir<F: Future<Output = ()> + 'static>(
     body: impl Fn(Runtime, PathBuf) -> F + Send + Sync + 'static,
 ) {
+    print_panics_at_once();
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let path = dir.path().to_path_buf();
 
