@@ -7,7 +7,7 @@ import subprocess
 import time
 
 from confluent_topic import schema_record
-from latency import HELD_SHARE_MIN, cpu_ticks
+from latency import cpu_ticks
 from loads import errors, quantile_of
 from nodes import RegistryCluster
 from rest import WAIT_SECONDS, numbered_schema
@@ -18,6 +18,8 @@ ROUND_COUNT = 5
 ROUND_SECONDS = 10
 WARM_UP_SECONDS = 2
 REGISTRATIONS_PER_SECOND = 100
+# A registry that completes less of that rate doesn't hold it.
+HELD_SHARE_MIN = 0.97
 # A round has 12,500 requests, and a p99 needs 10,000.
 PRODUCERS = ["--mode", "produce", "--partitions", "16", "--batch", "16", "--connections", "4", "--rate", "20000"]
 
