@@ -8,7 +8,7 @@ use corelog_wire::kafka::{
     ApiKey, ApiVersion, ApiVersionsResponse, ElectLeadersPartitionResult, ElectLeadersRequest,
     ElectLeadersResponse, Encoder, ErrorCode, FetchResponse, FetchableTopicResponse,
     LeaderIdAndEpoch, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopicResponse, Message, MetadataResponse, MetadataResponseBroker,
+    ListOffsetsTopicResponse, Message, MetadataRequest, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic, PartitionData, PartitionProduceResponse,
     ProduceResponse, ReplicaElectionResult, RequestHeader, TopicProduceResponse,
 };
@@ -75,21 +75,29 @@ pub(crate) async fn leaderless_broker() -> String {
 /// A broker that refuses every Produce request, and names itself as the leader of a newer epoch.
 pub(crate) struct RedirectingBroker {
     pub(crate) address: String,
-    pub(crate) request_count: Arc<AtomicI64>,
+    pub(crate) request_counts: Arc<RequestCounts>,
+}
+
+/// The requests that a mock broker has received.
+#[derive(Default)]
+pub(crate) struct RequestCounts {
+    pub(crate) metadata: AtomicI64,
+    pub(crate) produce: AtomicI64,
+    list_offsets: AtomicI64,
 }
 
 pub(crate) async fn redirecting_broker() -> RedirectingBroker {
-    let request_count = Arc::<AtomicI64>::default();
-    let address = listen(1, Arc::clone(&request_count)).await;
-    RedirectingBroker { address, request_count }
+    let request_counts = Arc::<RequestCounts>::default();
+    let address = listen(1, Arc::clone(&request_counts)).await;
+    RedirectingBroker { address, request_counts }
 }
 
 async fn start_broker(leader: i32) -> String {
     listen(leader, Arc::default()).await
 }
 
-/// Starts a broker, and returns its address. It counts Produce and ListOffsets requests.
-async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
+/// Starts a broker, and returns its address.
+async fn listen(leader: i32, request_counts: Arc<RequestCounts>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
 
@@ -98,7 +106,7 @@ async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
             tokio::spawn(serve(
                 socket,
                 metadata_response(address.port(), leader),
-                Arc::clone(&request_count),
+                Arc::clone(&request_counts),
             ));
         }
     });
@@ -109,7 +117,7 @@ async fn listen(leader: i32, request_count: Arc<AtomicI64>) -> String {
 async fn serve(
     mut socket: TcpStream,
     cluster: MetadataResponse<'static>,
-    request_count: Arc<AtomicI64>,
+    request_counts: Arc<RequestCounts>,
 ) {
     while let Some(frame) = read_request(&mut socket).await {
         let (header, body) = RequestHeader::decode(&frame).unwrap();
@@ -119,14 +127,22 @@ async fn serve(
         }
 
         let encoded = match ApiKey::from_number(header.key) {
-            Some(ApiKey::Metadata) => encode_response(ApiKey::Metadata, &header, &cluster),
+            Some(ApiKey::Metadata) => {
+                request_counts.metadata.fetch_add(1, Ordering::Relaxed);
+                let request = MetadataRequest::decode(header.version, body).unwrap();
+                let mut response = cluster.clone();
+                if request.topics.is_some_and(|topics| topics.is_empty()) {
+                    response.topics = Vec::new().into();
+                }
+                encode_response(ApiKey::Metadata, &header, &response)
+            }
             Some(ApiKey::Fetch) => encode_response(ApiKey::Fetch, &header, &empty_fetch_response()),
             Some(ApiKey::ElectLeaders) => {
                 let request = ElectLeadersRequest::decode(header.version, body).unwrap();
                 encode_response(ApiKey::ElectLeaders, &header, &election_response(&request))
             }
             Some(ApiKey::Produce) => {
-                let epoch = request_count.fetch_add(1, Ordering::Relaxed) + 1;
+                let epoch = request_counts.produce.fetch_add(1, Ordering::Relaxed) + 1;
                 encode_response(
                     ApiKey::Produce,
                     &header,
@@ -140,8 +156,9 @@ async fn serve(
 
                 // -1 requests the latest offset. A search by time finds nothing on the first
                 // request, and later finds the first new record.
-                let offset = match (time, request_count.fetch_add(1, Ordering::Relaxed)) {
-                    (-1, request_count) => 5 + request_count,
+                let earlier_count = request_counts.list_offsets.fetch_add(1, Ordering::Relaxed);
+                let offset = match (time, earlier_count) {
+                    (-1, _) => 5 + earlier_count,
                     (_, 0) => -1,
                     (_, _) => 5,
                 };

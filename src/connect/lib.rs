@@ -16,6 +16,7 @@ mod pool;
 mod properties;
 mod sasl_exchange;
 mod security;
+mod shared_lookups;
 mod tls;
 mod tokens;
 
@@ -31,4 +32,5 @@ pub use pool::{SharedConnection, SharedConnectionPool};
 pub use properties::Properties;
 pub use sasl_exchange::SaslExchange;
 pub use security::Security;
+pub use shared_lookups::SharedLookups;
 pub use tls::Tls;

@@ -29,5 +29,5 @@ async fn a_leader_hint_causes_no_extra_attempt_without_idempotence() {
     };
     let error = producer.send(record).await.unwrap().await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
-    assert_eq!(broker.request_count.load(Ordering::Relaxed), 1);
+    assert_eq!(broker.request_counts.produce.load(Ordering::Relaxed), 1);
 }

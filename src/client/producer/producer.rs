@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, entropy};
+use corelog_connect::SharedLookups;
 use corelog_record::{
     BatchProducer, Codec, RecordHeader, StickyPartitioner, key_partition, record_bytes_max,
 };
@@ -164,6 +165,8 @@ struct ProducerInner {
     sticky_partitioners: Mutex<BTreeMap<String, StickyPartitioner>>,
     /// The time at which each topic's partition count was last refreshed.
     metadata_refreshed_at: Mutex<BTreeMap<String, Instant>>,
+    /// The lookups of the partition counts that are not cached yet.
+    count_lookups: SharedLookups<Result<i32, Error>>,
     /// One permit per free byte of [`ProducerOptions::buffered_bytes_max`].
     buffer_permits: Arc<Semaphore>,
 }
@@ -217,6 +220,7 @@ impl Producer {
                 queues: Mutex::default(),
                 sticky_partitioners: Mutex::default(),
                 metadata_refreshed_at: Mutex::default(),
+                count_lookups: SharedLookups::default(),
                 buffer_permits: Arc::new(Semaphore::new(buffer_bytes.min(Semaphore::MAX_PERMITS))),
             }),
         })
@@ -316,8 +320,6 @@ impl Producer {
     /// cached count is missing or old.
     async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
         let context = &self.shared.context;
-        let positive_count =
-            |partitions: usize| i32::try_from(partitions).ok().filter(|count| *count > 0);
         let cached_count = || {
             let cached = context.client.cached_metadata();
             positive_count(cached.topics.get(topic)?.partitions.len())
@@ -333,7 +335,13 @@ impl Producer {
         if let Some(count) = cached_count() {
             return Ok(count);
         }
+        self.shared.count_lookups.join_or_run(topic, self.fetch_partition_count(topic)).await
+    }
 
+    /// Asks the cluster for the topic's number of partitions, which is at least 1.
+    async fn fetch_partition_count(&self, topic: &str) -> Result<i32, Error> {
+        let context = &self.shared.context;
+        let names = [topic];
         let filter = if context.options.create_topics {
             TopicFilter::NamedOrCreate(&names)
         } else {
@@ -410,3 +418,12 @@ fn wall_clock_now() -> TimestampMs {
     let millis = since_epoch.map_or(0, |time| time.as_millis());
     TimestampMs(i64::try_from(millis).unwrap_or(i64::MAX))
 }
+
+/// Returns a number of partitions as the protocol's type, or `None` if it is 0 or too large.
+fn positive_count(partitions: usize) -> Option<i32> {
+    i32::try_from(partitions).ok().filter(|count| *count > 0)
+}
+
+#[cfg(test)]
+#[path = "producer_test.rs"]
+mod tests;

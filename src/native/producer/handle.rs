@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use corelog_base::TimestampMs;
+use corelog_connect::SharedLookups;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
 use super::accumulator::{RecordAccumulator, TopicIndex};
@@ -89,6 +90,8 @@ struct ProducerInner {
     client: Client,
     topic: String,
     options: ProducerOptions,
+    /// The lookups of the topics that get their first records.
+    topic_lookups: SharedLookups<Result<TopicIndex, Error>>,
 }
 
 // The client only looks topics up, and no code of the application runs meanwhile.
@@ -108,7 +111,8 @@ impl Producer {
         topic: String,
         options: ProducerOptions,
     ) -> Self {
-        Self { inner: Arc::new(ProducerInner { shared, client, topic, options }) }
+        let topic_lookups = SharedLookups::default();
+        Self { inner: Arc::new(ProducerInner { shared, client, topic, options, topic_lookups }) }
     }
 
     pub(super) fn shared(&self) -> &ProducerShared {
@@ -154,7 +158,9 @@ impl Producer {
         let index = match existing {
             Some(index) => index,
             // Boxed, so that the future of every other call stays small.
-            None => Box::pin(self.add_topic(topic)).await?,
+            None => {
+                Box::pin(self.inner.topic_lookups.join_or_run(topic, self.add_topic(topic))).await?
+            }
         };
         self.reserve_and_append(index, topic, &record).await
     }

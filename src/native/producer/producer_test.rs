@@ -8,6 +8,7 @@ use corelog_base::{PartitionIndex, Random};
 use corelog_record::{BatchHeader, Codec, key_partition, read_records};
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::{Api, ApiRange};
+use tokio::task::JoinSet;
 
 use super::{Ack, Partitioner, Producer, Record};
 use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, ranges, soon};
@@ -312,6 +313,22 @@ async fn the_lower_of_both_versions_is_spoken() {
     let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
     let error = soon(send(&producer, 0).await).await.unwrap_err();
     assert_eq!(error.kind, Kind::Unsupported);
+}
+
+#[tokio::test]
+async fn concurrent_first_records_of_a_topic_share_one_lookup() {
+    let fake = FakeBroker::start(1, 1).await;
+    let producer = fake.client().await.producer(FORBIDDEN).build().await.unwrap();
+    let requests_before = lock(&fake.state).metadata_requests;
+
+    let mut sends = JoinSet::new();
+    for _ in 0..100 {
+        let producer = producer.clone();
+        sends.spawn(async move { producer.send_to(TOPIC, Record::new("v")).await?.await });
+    }
+
+    assert!(soon(sends.join_all()).await.iter().all(Result::is_ok));
+    assert_eq!(lock(&fake.state).metadata_requests - requests_before, 1);
 }
 
 #[tokio::test]

@@ -54,6 +54,8 @@ pub(crate) struct FakeBrokerState {
     pub holds_lookups: bool,
     /// The number of ListOffsets requests received.
     pub lookups: usize,
+    /// The number of Metadata requests received.
+    pub metadata_requests: usize,
     /// A batch to append to partition 0 right after the next ListOffsets response is computed.
     pub late_batch: Option<Bytes>,
     /// The version and the number of batches of each Produce request.

@@ -134,6 +134,7 @@ impl FakeConnection {
                 encode(correlation, 0, &hello, vec![]).unwrap()
             }
             Api::Metadata => {
+                state.metadata_requests += 1;
                 let request = meta.read::<MetadataRequest>().unwrap();
                 let all_topics = vec![state.topic()];
                 let topics = match request.topics.as_ref() {
