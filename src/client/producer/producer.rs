@@ -12,6 +12,7 @@ use corelog_connect::SharedLookups;
 use corelog_record::{
     BatchProducer, Codec, RecordHeader, StickyPartitioner, key_partition, record_bytes_max,
 };
+use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -335,26 +336,12 @@ impl Producer {
         if let Some(count) = cached_count() {
             return Ok(count);
         }
-        self.shared.count_lookups.join_or_run(topic, self.fetch_partition_count(topic)).await
-    }
 
-    /// Asks the cluster for the topic's number of partitions, which is at least 1.
-    async fn fetch_partition_count(&self, topic: &str) -> Result<i32, Error> {
-        let context = &self.shared.context;
-        let names = [topic];
-        let filter = if context.options.create_topics {
-            TopicFilter::NamedOrCreate(&names)
-        } else {
-            TopicFilter::Named(&names)
-        };
-        // Only the count is needed, so don't wait for leaders. An offline partition must not block
-        // the others.
-        let topics = context.client.topics_with_leader_wait(filter, Duration::ZERO).await?;
-
-        let count = topics.get(topic).map(|topic| topic.partitions.len());
-        count.and_then(positive_count).ok_or_else(|| {
-            Error::new(ErrorKind::Protocol, format!("topic '{topic}' has no partitions"))
-        })
+        let (context, name) = (Arc::clone(context), topic.to_owned());
+        let lookup = async move { context.fetch_partition_count(&name).await };
+        let count =
+            self.shared.count_lookups.join_or_spawn(topic, &Handle::current(), lookup).await;
+        count.ok_or_else(producer_closed_error)?
     }
 
     /// Returns whether the topic's partition count is due for a refresh. Only one caller gets true,
@@ -404,6 +391,24 @@ impl ProducerContext {
     pub(crate) async fn identity(&self) -> Result<ProducerIdentity, Error> {
         let identity = self.identity.get_or_try_init(|| self.new_identity());
         identity.await.copied()
+    }
+
+    /// Asks the cluster for the topic's number of partitions, which is at least 1.
+    async fn fetch_partition_count(&self, topic: &str) -> Result<i32, Error> {
+        let names = [topic];
+        let filter = if self.options.create_topics {
+            TopicFilter::NamedOrCreate(&names)
+        } else {
+            TopicFilter::Named(&names)
+        };
+        // Only the count is needed, so don't wait for leaders. An offline partition must not block
+        // the others.
+        let topics = self.client.topics_with_leader_wait(filter, Duration::ZERO).await?;
+
+        let count = topics.get(topic).map(|topic| topic.partitions.len());
+        count.and_then(positive_count).ok_or_else(|| {
+            Error::new(ErrorKind::Protocol, format!("topic '{topic}' has no partitions"))
+        })
     }
 
     /// Requests a new producer id from any broker.

@@ -158,19 +158,29 @@ impl Producer {
         let index = match existing {
             Some(index) => index,
             // Boxed, so that the future of every other call stays small.
-            None => {
-                Box::pin(self.inner.topic_lookups.join_or_run(topic, self.add_topic(topic))).await?
-            }
+            None => Box::pin(self.add_topic(topic)).await?,
         };
         self.reserve_and_append(index, topic, &record).await
     }
 
     /// Looks up a topic on its first use, and registers it with the accumulator and the driver.
     async fn add_topic(&self, topic: &str) -> Result<TopicIndex, Error> {
-        let destination = find_destination(&self.inner.client, topic, &self.inner.options).await?;
-        let index = self.shared().accumulator().add_topic(destination)?;
-        self.shared().wake_driver.notify_one();
-        Ok(index)
+        let ProducerInner { shared, client, options, topic_lookups, .. } = &*self.inner;
+
+        // The lookup holds no handle, so that it doesn't keep a dropped producer open.
+        let lookup = {
+            let (shared, client) = (Arc::clone(shared), client.clone());
+            let (topic, options) = (topic.to_owned(), options.clone());
+            async move {
+                let destination = find_destination(&client, &topic, &options).await?;
+                let index = shared.accumulator().add_topic(destination)?;
+                shared.wake_driver.notify_one();
+                Ok(index)
+            }
+        };
+
+        let index = topic_lookups.join_or_spawn(topic, client.runtime(), lookup).await;
+        index.ok_or_else(closed_error)?
     }
 
     /// Waits for buffer space, and appends the record to a batch.
