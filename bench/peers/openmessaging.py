@@ -104,7 +104,10 @@ def stop(process: subprocess.Popen[str]) -> None:
 @contextlib.contextmanager
 def running(command: list[str], home: pathlib.Path) -> Iterator[Iterator[str]]:
     """Yields the lines of the benchmark's output, and then stops it. A thread of its Kafka driver keeps it from exiting."""
-    with subprocess.Popen(command, cwd=home, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True) as process:
+    # A new session would undo its priority: Linux's autogroups share the CPUs equally between sessions.
+    with subprocess.Popen(
+        command, cwd=home, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0
+    ) as process:
         try:
             yield iter(process.stdout or [])
         finally:

@@ -1,7 +1,9 @@
 """The yardstick's report, and its rules for valid runs."""
 
+import os
 import pathlib
 import re
+import sys
 import tempfile
 import unittest
 
@@ -111,6 +113,11 @@ class Latency(unittest.TestCase):
         flaws = {"publishRate": [980], "consumeRate": [980], "publishErrorRate": [0, 0.1], "aggregatedPublishDelayLatency99pct": 1001}
         for name, value in flaws.items():
             self.assertEqual(list(openmessaging.figures_of(result | {name: value}, 1000, 1)), ["rate", "delay p99"])
+
+    def test_openmessaging_runs_in_the_session_of_the_brokers_with_its_own_process_group(self):
+        script = "import os; print(os.getsid(0), os.getpgid(0) == os.getpid())"
+        with openmessaging.running([sys.executable, "-c", script], openmessaging.SETTINGS) as lines:
+            self.assertEqual(next(lines), f"{os.getsid(0)} True\n")
 
     def test_a_run_with_steal_is_repeated_five_times_at_most(self):
         for steals, expected in [([0.9, 0], 0.9), ([4, 1.1, 0.5, 0], 0.5), ([9, 8, 2, 7, 6, 5, 0], 2)]:
