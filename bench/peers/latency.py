@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import sys
 import time
 from argparse import Namespace
 from collections.abc import Callable, Iterator
@@ -13,15 +12,13 @@ import fio
 from clusters import Cluster, CorelogNode
 from loads import SIZE, Load, batches, temporary_topic, valid_latencies
 from matrix import options_with
+from turns import Figures, repeat_while_flawed
 from warm_up import use_journals
 from yardstick_report import Run
-
-Figures = dict[str, float]
 
 PARTITIONS = 16
 OPEN_LOOP = ["--mode", "produce", "--partitions", str(PARTITIONS), "--batch", "16", "--connections", "4"]
 STEAL_PERCENT_MAX = 1
-REPEATS_MAX = 5
 BESIDE_MEGABYTES_PER_SECOND = 30
 
 
@@ -34,11 +31,13 @@ def cpu_ticks() -> tuple[int, int]:
 
 def quietly(measure: Callable[[], Figures]) -> Figures:
     """Repeats a run while the host takes too much of the CPU. Returns the quietest one."""
-    runs = [measure()]
-    while runs[-1]["steal"] > STEAL_PERCENT_MAX and len(runs) <= REPEATS_MAX:
-        print(f"{runs[-1]['steal']:.1f} % of steal: the run is repeated", file=sys.stderr)
-        runs.append(measure())
-    return min(runs, key=lambda figures: figures["steal"])
+
+    def flaw_of(figures: Figures) -> str | None:
+        if figures["steal"] > STEAL_PERCENT_MAX:
+            return f"{figures['steal']:.1f} % of steal"
+        return None
+
+    return min(repeat_while_flawed(measure, flaw_of), key=lambda figures: figures["steal"])
 
 
 def open_loop(cluster: Cluster, options: Namespace, topic: str, megabytes: int, warm_up_seconds: float) -> Figures:

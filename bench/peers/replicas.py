@@ -2,14 +2,14 @@
 
 import contextlib
 from argparse import Namespace
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from clusters import NODES, Cluster, CorelogNode, KafkaNode
 from costs import counting
 from loads import SIZE, Load, temporary_topic, valid_latencies
 from matrix import options_with
-from turns import Runs, Turns, shuffled
+from turns import Figures, Runs, Turns, repeat_while_flawed, shuffled
 from warm_up import until_cpu_settles, use_journals
 from yardstick_report import KAFKA
 
@@ -46,8 +46,19 @@ def measure(cluster: Cluster, options: Namespace, rate: int) -> dict[str, float]
     return {"rate": result["rate_per_s"], "cpu": cost.cpu_us_per_record()} | valid_latencies(result)
 
 
+def until_valid(run: Callable[[], Figures]) -> Figures:
+    """Repeats a run that has no latencies. Returns the last one."""
+
+    def flaw_of(figures: Figures) -> str | None:
+        if "p50" in figures:
+            return None
+        return f"not valid, with {figures['late']:.1f} % of late requests"
+
+    return repeat_while_flawed(run, flaw_of)[-1]
+
+
 def in_turns(options: Namespace) -> Runs:
     with both_clusters(options) as clusters:
         for rate in options.replica_rates * options.rounds:
-            turns: Turns = {name: partial(measure, cluster, options, rate) for name, cluster in clusters.items()}
+            turns: Turns = {name: partial(until_valid, partial(measure, cluster, options, rate)) for name, cluster in clusters.items()}
             yield from shuffled(f"{rate * SIZE / 1e6:g} MB/s", turns)

@@ -33,7 +33,7 @@ def until_cpu_settles(run: Callable[[], float]) -> list[float]:
     times: list[float] = []
     while len(times) < SETTLING_RUNS_MAX:
         times.append(run())
-        print(f"warm-up {len(times)}: {times[-1]:.3g} µs of CPU per record", file=sys.stderr, flush=True)
+        print(f"warm-up {len(times)}, until Kafka's CPU time settles: {times[-1]:.0f} µs per record", file=sys.stderr, flush=True)
 
         earlier, latest = times[:-SETTLED_RUNS], times[-SETTLED_RUNS:]
         if earlier and min(latest) > (1 - SETTLED_GAIN_MAX) * min(earlier):

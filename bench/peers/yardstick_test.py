@@ -12,6 +12,7 @@ import cores
 import latency
 import loads
 import openmessaging
+import replicas
 import warm_up
 import yardstick_report as report
 from report import median_and_range
@@ -118,6 +119,11 @@ class Latency(unittest.TestCase):
         script = "import os; print(os.getsid(0), os.getpgid(0) == os.getpid())"
         with openmessaging.running([sys.executable, "-c", script], openmessaging.SETTINGS) as lines:
             self.assertEqual(next(lines), f"{os.getsid(0)} True\n")
+
+    def test_a_run_of_replicas_without_latencies_is_repeated_five_times_at_most(self):
+        late, valid = {"late": 1.5}, {"late": 0.5, "p50": 1}
+        for runs, expected in [([valid, late], valid), ([late, late, valid], valid), ([*[late] * 6, valid], late)]:
+            self.assertEqual(replicas.until_valid(iter(runs).__next__), expected)
 
     def test_a_run_with_steal_is_repeated_five_times_at_most(self):
         for steals, expected in [([0.9, 0], 0.9), ([4, 1.1, 0.5, 0], 0.5), ([9, 8, 2, 7, 6, 5, 0], 2)]:
