@@ -19,6 +19,8 @@ from clusters import NODES, Cluster
 Figures = Iterator[tuple[str, float]]
 
 SIZE = 1000
+# The limit of `corelog bench` for a valid run.
+LATE_PERCENT_MAX = 1
 # So many partitions have the topics that are measured by their rate, or filled.
 FEW = 6
 FLAT_OUT = ["--rate", "max", "--mode", "produce"]

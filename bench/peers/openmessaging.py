@@ -99,6 +99,9 @@ def stop(process: subprocess.Popen[str]) -> None:
             process.communicate(timeout=STOP_SECONDS_MAX)
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)
+        except KeyboardInterrupt:
+            os.killpg(process.pid, signal.SIGKILL)
+            raise
 
 
 @contextlib.contextmanager

@@ -7,7 +7,7 @@ from functools import partial
 
 from clusters import NODES, Cluster, CorelogNode, KafkaNode
 from costs import counting
-from loads import SIZE, Load, temporary_topic, valid_latencies
+from loads import LATE_PERCENT_MAX, SIZE, Load, temporary_topic, valid_latencies
 from matrix import options_with
 from turns import Figures, Runs, Turns, repeat_while_flawed, shuffled
 from warm_up import until_cpu_settles, use_journals
@@ -43,16 +43,16 @@ def measure(cluster: Cluster, options: Namespace, rate: int) -> dict[str, float]
     ]
     with temporary_topic(cluster, PARTITIONS) as topic, counting(cluster, topic) as cost:
         result = Load(cluster, options, topic, arguments, options.seconds).result()
-    return {"rate": result["rate_per_s"], "cpu": cost.cpu_us_per_record()} | valid_latencies(result)
+    return {"rate": result["rate_per_s"], "held": float(result["held"]), "cpu": cost.cpu_us_per_record()} | valid_latencies(result)
 
 
-def until_valid(run: Callable[[], Figures]) -> Figures:
-    """Repeats a run that has no latencies. Returns the last one."""
+def until_on_time(name: str, run: Callable[[], Figures]) -> Figures:
+    """Repeats a run whose generator was late, and returns the last one. A run in which the broker didn't hold the rate counts."""
 
     def flaw_of(figures: Figures) -> str | None:
-        if "p50" in figures:
-            return None
-        return f"not valid, with {figures['late']:.1f} % of late requests"
+        if figures["held"] and figures["late"] > LATE_PERCENT_MAX:
+            return f"{name}: {figures['late']:.2f} % of the requests started late"
+        return None
 
     return repeat_while_flawed(run, flaw_of)[-1]
 
@@ -60,5 +60,8 @@ def until_valid(run: Callable[[], Figures]) -> Figures:
 def in_turns(options: Namespace) -> Runs:
     with both_clusters(options) as clusters:
         for rate in options.replica_rates * options.rounds:
-            turns: Turns = {name: partial(until_valid, partial(measure, cluster, options, rate)) for name, cluster in clusters.items()}
-            yield from shuffled(f"{rate * SIZE / 1e6:g} MB/s", turns)
+            load = f"{rate * SIZE / 1e6:g} MB/s"
+            turns: Turns = {}
+            for name, cluster in clusters.items():
+                turns[name] = partial(until_on_time, f"{name} {load}", partial(measure, cluster, options, rate))
+            yield from shuffled(load, turns)

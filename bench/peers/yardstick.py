@@ -32,6 +32,7 @@ from clusters import NODES, Cluster, CorelogNode, KafkaNode
 from costs import counting
 from loads import (
     FLAT_OUT,
+    LATE_PERCENT_MAX,
     SIZE,
     Load,
     checked,
@@ -50,8 +51,6 @@ DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
 # The length of a run without --seconds. The part `everyday` has five times as many loads as any other.
 SECONDS = 30
 EVERYDAY_SECONDS = 6
-# The limit of `corelog bench` for a valid run.
-LATE_PERCENT_MAX = 1
 SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
 
 

@@ -3,9 +3,12 @@
 import os
 import pathlib
 import re
+import signal
+import subprocess
 import sys
 import tempfile
 import unittest
+from unittest import mock
 
 import builds
 import cores
@@ -120,10 +123,19 @@ class Latency(unittest.TestCase):
         with openmessaging.running([sys.executable, "-c", script], openmessaging.SETTINGS) as lines:
             self.assertEqual(next(lines), f"{os.getsid(0)} True\n")
 
-    def test_a_run_of_replicas_without_latencies_is_repeated_five_times_at_most(self):
-        late, valid = {"late": 1.5}, {"late": 0.5, "p50": 1}
-        for runs, expected in [([valid, late], valid), ([late, late, valid], valid), ([*[late] * 6, valid], late)]:
-            self.assertEqual(replicas.until_valid(iter(runs).__next__), expected)
+    def test_a_run_of_replicas_is_repeated_only_if_the_generator_alone_was_at_fault(self):
+        valid, late, not_held = {"held": 1, "late": 0.5, "p50": 1}, {"held": 1, "late": 1.5}, {"held": 0, "late": 1.5}
+        cases = [([valid, late], valid), ([late, late, valid], valid), ([*[late] * 6, valid], late), ([not_held, valid], not_held)]
+        for runs, expected in cases:
+            self.assertEqual(replicas.until_on_time("corelog", iter(runs).__next__), expected)
+
+    def test_openmessaging_is_killed_although_its_stop_is_interrupted(self):
+        script = "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN); print(flush=True); time.sleep(5)"
+        with subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE, process_group=0) as process:
+            process.stdout.readline()
+            with mock.patch.object(process, "communicate", side_effect=KeyboardInterrupt), self.assertRaises(KeyboardInterrupt):
+                openmessaging.stop(process)
+        self.assertEqual(process.returncode, -signal.SIGKILL)
 
     def test_a_run_with_steal_is_repeated_five_times_at_most(self):
         for steals, expected in [([0.9, 0], 0.9), ([4, 1.1, 0.5, 0], 0.5), ([9, 8, 2, 7, 6, 5, 0], 2)]:
