@@ -12,7 +12,7 @@ import fio
 from clusters import Cluster, CorelogNode
 from loads import SIZE, Load, batches, temporary_topic, valid_latencies
 from matrix import options_with
-from turns import Figures, repeat_while_flawed
+from turns import RunFigures, repeat_while_flawed
 from warm_up import use_journals
 from yardstick_report import Run
 
@@ -29,10 +29,10 @@ def cpu_ticks() -> tuple[int, int]:
     return ticks[7], sum(ticks)
 
 
-def quietly(measure: Callable[[], Figures]) -> Figures:
+def quietly(measure: Callable[[], RunFigures]) -> RunFigures:
     """Repeats a run while the host takes too much of the CPU. Returns the quietest one."""
 
-    def flaw_of(figures: Figures) -> str | None:
+    def flaw_of(figures: RunFigures) -> str | None:
         if figures["steal"] > STEAL_PERCENT_MAX:
             return f"{figures['steal']:.1f} % of steal"
         return None
@@ -40,7 +40,7 @@ def quietly(measure: Callable[[], Figures]) -> Figures:
     return min(repeat_while_flawed(measure, flaw_of), key=lambda figures: figures["steal"])
 
 
-def open_loop(cluster: Cluster, options: Namespace, topic: str, megabytes: int, warm_up_seconds: float) -> Figures:
+def open_loop(cluster: Cluster, options: Namespace, topic: str, megabytes: int, warm_up_seconds: float) -> RunFigures:
     """Offers so many MB/s. The figures have no latencies if the run is not valid."""
     rate = megabytes * 1_000_000 // SIZE
     arguments = [*OPEN_LOOP, "--rate", str(rate), "--warmup", f"{round(warm_up_seconds * 1e3)}ms"]
@@ -78,7 +78,7 @@ def beside(options: Namespace) -> Iterator[Run]:
     with Cluster(CorelogNode, options, [0]) as cluster:
         use_journals(cluster, options)
 
-        def measure(kind: str, work: Callable[[], contextlib.AbstractContextManager[Any]]) -> Figures:
+        def measure(kind: str, work: Callable[[], contextlib.AbstractContextManager[Any]]) -> RunFigures:
             done = partial(cluster.nodes[0].metric, "corelog_background_bytes_total", f'kind="{kind}"')
             with work():
                 bytes_before, began = sum(done()), time.monotonic()

@@ -9,7 +9,7 @@ from clusters import NODES, Cluster, CorelogNode, KafkaNode
 from costs import counting
 from loads import LATE_PERCENT_MAX, SIZE, Load, temporary_topic, valid_latencies
 from matrix import options_with
-from turns import Figures, Runs, Turns, repeat_while_flawed, shuffled
+from turns import RunFigures, Runs, Turns, repeat_while_flawed, shuffled
 from warm_up import until_cpu_settles, use_journals
 from yardstick_report import KAFKA
 
@@ -46,12 +46,15 @@ def measure(cluster: Cluster, options: Namespace, rate: int) -> dict[str, float]
     return {"rate": result["rate_per_s"], "held": float(result["held"]), "cpu": cost.cpu_us_per_record()} | valid_latencies(result)
 
 
-def until_on_time(name: str, run: Callable[[], Figures]) -> Figures:
-    """Repeats a run whose generator was late, and returns the last one. A run in which the broker didn't hold the rate counts."""
+def until_on_time(label: str, run: Callable[[], RunFigures]) -> RunFigures:
+    """Repeats a run whose generator was late, and returns the last one.
 
-    def flaw_of(figures: Figures) -> str | None:
+    A run that missed the rate is kept, because that may be the broker's fault.
+    """
+
+    def flaw_of(figures: RunFigures) -> str | None:
         if figures["held"] and figures["late"] > LATE_PERCENT_MAX:
-            return f"{name}: {figures['late']:.2f} % of the requests started late"
+            return f"{label}: {figures['late']:.2f} % of the requests started late"
         return None
 
     return repeat_while_flawed(run, flaw_of)[-1]

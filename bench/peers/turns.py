@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator
 
 from yardstick_report import Run
 
-Figures = dict[str, float]
+# The figures of one run, by name, such as `rate` and `p99`.
+RunFigures = dict[str, float]
 Runs = Iterator[Run]
 # A run of each broker, by the broker's name. It returns its figures.
-Turns = dict[str, Callable[[], Figures]]
+Turns = dict[str, Callable[[], RunFigures]]
 
 REPEATS_MAX = 5
 
@@ -20,7 +21,7 @@ def shuffled(load: str, turns: Turns) -> Runs:
     return ((name, load, figures[name]) for name in turns)
 
 
-def repeat_while_flawed(measure: Callable[[], Figures], flaw_of: Callable[[Figures], str | None]) -> list[Figures]:
+def repeat_while_flawed(measure: Callable[[], RunFigures], flaw_of: Callable[[RunFigures], str | None]) -> list[RunFigures]:
     """Repeats a run while it has a flaw, a few times at most. Returns all runs."""
     runs = [measure()]
     while (flaw := flaw_of(runs[-1])) and len(runs) <= REPEATS_MAX:
