@@ -3,7 +3,7 @@
 //! The coordinator is the only writer of its partition, and needs only the latest record of each
 //! key. A rescue saves these records to a file, replaces the log with an empty one, and appends
 //! them before the coordinator loads. Corrupt records are read from replicas that are being added,
-//! if those have them.
+//! if those have them. Otherwise a corrupt range loses only the batches that fail their checksums.
 //!
 //! The file exists from before the old log is removed until the new log has all its records. A node
 //! that finds the file at startup creates the new log again.
@@ -45,7 +45,7 @@ pub(crate) struct RescuedRecords {
     open_transactions: BTreeMap<ProducerId, (ProducerIdAndEpoch, Vec<(u64, CoordinatorRecord)>)>,
     /// The number of records added so far, which provides their sequence numbers.
     record_count: u64,
-    /// The offset ranges that could not be read.
+    /// The offset ranges that have lost batches.
     pub(crate) lost_ranges: Vec<Range<Offset>>,
 }
 

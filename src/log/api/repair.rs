@@ -4,9 +4,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{GroupId, LogEntry, Offset};
+use corelog_record::BatchHeader;
 
 use crate::repair::blocks::BlockRepair;
 use crate::repair::file_check::FileCheck;
+use crate::repair::intact_batches::find_intact_batches;
 use crate::repair::placed::PlacedBatchRepair;
 use crate::repair::scrubber::run_scrubber;
 use crate::scheduler::WorkKind;
@@ -56,6 +58,20 @@ impl Log {
         offsets: Range<Offset>,
     ) -> Result<Vec<SegmentHole>, Error> {
         BlockRepair::new(self, group).find_holes(offsets).await
+    }
+
+    /// Returns the settled batches that begin within the corrupt `offsets` and pass their own
+    /// checksums, in the order of the log. Those checksums don't cover a batch's base offset and
+    /// leader epoch.
+    ///
+    /// # Errors
+    /// `NoSuchGroup`; `Io` for a failure that says nothing about the data.
+    pub async fn find_intact_batches(
+        &self,
+        group: GroupId,
+        offsets: &Range<Offset>,
+    ) -> Result<Vec<(BatchHeader, Bytes)>, Error> {
+        find_intact_batches(self, group, offsets).await
     }
 
     /// Reads up to `bytes_max` raw bytes that another replica needs to repair a hole.

@@ -2,10 +2,13 @@
 
 use std::future::Future;
 use std::io;
+use std::ops::Range;
+use std::path::Path;
 
-use corelog_rt::{AlignedBuf, File};
+use corelog_rt::{AlignedBuf, File, OpenMode, Runtime};
 
-use crate::codec::to_u64;
+use crate::Error;
+use crate::codec::{round_down, round_up, to_u64, to_usize};
 use crate::error::is_data_loss;
 
 /// The number of failed reads after which a block counts as unreadable. Some errors are transient.
@@ -13,6 +16,52 @@ const READ_ATTEMPTS_MAX: usize = 3;
 /// The most unreadable blocks per file that are treated as bad sectors. With more, the disk has
 /// failed or is unreachable, and its data may come back.
 const BAD_BLOCKS_MAX: usize = 64;
+/// The size of one read of [`read_file_lossy`].
+const WINDOW_BYTES: u64 = 4 << 20;
+
+/// Reads a segment's file at `positions`, with zeros for the parts that the disk has lost. The
+/// result ends where the file does, and is empty if the file is missing.
+///
+/// # Errors
+/// `Io`, for a failure that says nothing about the data.
+pub(crate) async fn read_file_lossy(
+    rt: &Runtime,
+    path: &Path,
+    positions: Range<u64>,
+) -> Result<Vec<u8>, Error> {
+    let file = match rt.open(path, OpenMode::Read).await {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(Error::io("open segment", path, error)),
+    };
+
+    let read_error = |error| Error::io("read segment", path, error);
+    let end = file.bytes().await.map_err(read_error)?.min(positions.end);
+    let block_bytes = u64::from(file.alignment());
+    let start = round_down(positions.start, block_bytes);
+
+    let mut bytes = Vec::new();
+    let mut position = start;
+    while position < end {
+        let read_bytes = round_up(WINDOW_BYTES.min(end - position), block_bytes);
+        let buf = AlignedBuf::uninitialised(to_usize(read_bytes));
+        let (result, buf) = read_zeroing_bad_blocks(&file, buf, position, &mut Vec::new()).await;
+        match result {
+            Ok(()) if buf.is_empty() => break,
+            Ok(()) => bytes.extend_from_slice(&buf),
+            // Continue, because later parts may be readable.
+            Err(error) if is_data_loss(&error) => {
+                bytes.resize(bytes.len() + to_usize(read_bytes), 0)
+            }
+            Err(error) => return Err(read_error(error)),
+        }
+        position += read_bytes;
+    }
+
+    bytes.truncate(to_usize(end.saturating_sub(start)));
+    bytes.drain(..bytes.len().min(to_usize(positions.start - start)));
+    Ok(bytes)
+}
 
 /// Reads like [`File::read`], but fills unreadable blocks with zeros and adds their positions to
 /// `bad_blocks`.

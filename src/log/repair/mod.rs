@@ -18,6 +18,7 @@ pub(crate) mod blocks;
 pub(crate) mod file_check;
 pub(crate) mod forked;
 pub(crate) mod former_log;
+pub(crate) mod intact_batches;
 mod journal_scrubber;
 pub(crate) mod kept_logs;
 pub(crate) mod log_end;

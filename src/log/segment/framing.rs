@@ -22,6 +22,8 @@ const METADATA_MAGIC: &[u8; 4] = b"CLGM";
 pub(crate) const METADATA_HEADER_BYTES: usize = 32;
 /// The size of a Kafka batch's header, which has its length, offsets and largest timestamp.
 const BATCH_HEADER_BYTES: usize = 61;
+/// The only supported format version of a Kafka batch.
+const BATCH_MAGIC: u8 = 2;
 /// The size of a batch's base offset and length fields, which its length does not include.
 const BATCH_PREFIX_BYTES: usize = 12;
 
@@ -29,6 +31,7 @@ const BATCH_PREFIX_BYTES: usize = 12;
 mod batch_field {
     pub(super) const BASE_OFFSET: usize = 0;
     pub(super) const LENGTH: usize = 8;
+    pub(super) const MAGIC: usize = 16;
     pub(super) const LAST_OFFSET_DELTA: usize = 23;
     pub(super) const MAX_TIMESTAMP: usize = 35;
     pub(super) const RECORD_COUNT: usize = 57;
@@ -184,6 +187,23 @@ pub(crate) fn parse_valid_batch(bytes: &[u8]) -> Option<(BatchHeader, &[u8])> {
     let batch = bytes.get(..header.batch_bytes as usize)?;
     verify_batch(batch).ok()?;
     Some((header, batch))
+}
+
+/// Skips at least one byte, and returns the bytes from the next valid batch on. They are empty if
+/// there is none.
+pub(crate) fn skip_to_valid_batch(bytes: &[u8]) -> &[u8] {
+    for position in 1..bytes.len() {
+        // Test the magic byte first, which is far cheaper than the checksum.
+        if bytes.get(position + batch_field::MAGIC) != Some(&BATCH_MAGIC) {
+            continue;
+        }
+
+        let rest = bytes.get(position..).unwrap_or_default();
+        if parse_valid_batch(rest).is_some() {
+            return rest;
+        }
+    }
+    &[]
 }
 
 #[cfg(test)]

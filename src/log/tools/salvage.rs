@@ -12,29 +12,22 @@ use std::path::{Path, PathBuf};
 
 use corelog_base::{ColdSort, EntryKind, GroupId, LogEntry, Offset, PartitionIndex, TopicId};
 use corelog_record::BatchHeader;
-use corelog_rt::{AlignedBuf, BoxFuture, File, OpenMode, Runtime};
+use corelog_rt::{BoxFuture, Runtime};
 
 use super::verify::{list_journals, read_map_bytes};
-use crate::codec::{round_up, to_u64, to_usize};
-use crate::disk::bad_blocks::read_zeroing_bad_blocks;
+use crate::codec::{to_u64, to_usize};
+use crate::disk::bad_blocks::read_file_lossy;
 use crate::disk::dirs::list_dir;
 use crate::disk::layout::{
     compacted_segment_files, files_by_offset, map_path, newest_generations, segment_path,
 };
-use crate::error::is_data_loss;
 use crate::recovery::leftovers::scan_compacted_segments;
 use crate::recovery::scan::scan_read_only;
 use crate::repair::kept_logs::list_earlier_logs;
-use crate::segment::framing::{SegmentFraming, parse_valid_batch};
+use crate::segment::framing::{SegmentFraming, parse_valid_batch, skip_to_valid_batch};
 use crate::segment::map_codec::parse_map;
 use crate::{Error, KeptLog, RestoredGroup};
 
-/// The size of one read from a segment.
-const WINDOW_BYTES: u64 = 4 << 20;
-/// The position of the magic byte, the format version, in a Kafka batch.
-const BATCH_MAGIC_POSITION: usize = 16;
-/// The only supported format version of a batch.
-const BATCH_MAGIC: u8 = 2;
 /// The end offset of a corrupt range whose end is unknown.
 const UNKNOWN_END: Offset = Offset(i64::MAX);
 
@@ -213,13 +206,7 @@ async fn read_segment(
     generation: u32,
 ) -> Result<SalvagedSegment, Error> {
     let path = segment_path(log_dir, base, generation);
-    let mut bytes = match rt.open(&path, OpenMode::Read).await {
-        Ok(file) => {
-            read_file_lossy(&file).await.map_err(|e| Error::io("read segment", &path, e))?
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(Error::io("open segment", &path, error)),
-    };
+    let mut bytes = read_file_lossy(rt, &path, 0..u64::MAX).await?;
 
     let path = map_path(log_dir, base);
     // Without the map, only the tail is missing.
@@ -233,33 +220,6 @@ async fn read_segment(
         bytes.extend_from_slice(&map.tail);
     }
     Ok(SalvagedSegment { mapped: bytes, end: map.map(|map| map.settled.next_offset), unmapped })
-}
-
-/// Reads a whole file, with zeros for the parts that the disk has lost.
-async fn read_file_lossy(file: &File) -> std::io::Result<Vec<u8>> {
-    let length = file.bytes().await?;
-    let block_bytes = u64::from(file.alignment());
-
-    let mut bytes = Vec::new();
-    let mut position = 0;
-    while position < length {
-        let read_bytes = round_up(WINDOW_BYTES.min(length - position), block_bytes);
-        let buf = AlignedBuf::uninitialised(to_usize(read_bytes));
-        let (result, buf) = read_zeroing_bad_blocks(file, buf, position, &mut Vec::new()).await;
-        match result {
-            Ok(()) if buf.is_empty() => break,
-            Ok(()) => bytes.extend_from_slice(&buf),
-            // Continue, because later parts may be readable.
-            Err(error) if is_data_loss(&error) => {
-                bytes.resize(bytes.len() + to_usize(read_bytes), 0)
-            }
-            Err(error) => return Err(error),
-        }
-        position += read_bytes;
-    }
-
-    bytes.truncate(to_usize(length));
-    Ok(bytes)
 }
 
 /// Writes the batches that were collected since the last call as one segment. Returns its path, or
@@ -466,23 +426,6 @@ impl BatchCollector {
         self.bytes += to_u64(batch.len());
         self.pending.extend_from_slice(batch);
     }
-}
-
-/// Skips at least one byte, and returns the bytes from the next valid batch on. They are empty if
-/// there is none.
-fn skip_to_valid_batch(bytes: &[u8]) -> &[u8] {
-    for position in 1..bytes.len() {
-        // Test the magic byte first, which is far cheaper than the checksum.
-        if bytes.get(position + BATCH_MAGIC_POSITION) != Some(&BATCH_MAGIC) {
-            continue;
-        }
-
-        let rest = bytes.get(position..).unwrap_or_default();
-        if parse_valid_batch(rest).is_some() {
-            return rest;
-        }
-    }
-    &[]
 }
 
 #[cfg(test)]

@@ -78,8 +78,8 @@ async fn try_rescue(core: &Rc<Core>, job: &RescueJob) -> Result<(), CoordinatorL
     for lost in &intact.lost_ranges {
         tracing::error!(
             partition,
-            "offsets {} to {} are lost, and with them what a coordinator had stored there; \
-             everything else goes into a new log",
+            "offsets {} to {} have corrupt batches, and what a coordinator had stored in those is \
+             lost; everything else goes into a new log",
             lost.start,
             lost.end
         );
@@ -183,7 +183,7 @@ async fn collect_intact_records(
                     // Skip at least one offset, so that the loop makes progress.
                     let lost = from..lost.end.max(from.plus(1));
                     from = lost.end;
-                    fill_from_learners(core, job, &mut intact, lost).await?;
+                    fill_corrupt_range(core, job, &mut intact, lost).await?;
                 }
                 // The read is beyond the last record.
                 (ErrorKind::OutOfRange, _) => break,
@@ -195,9 +195,9 @@ async fn collect_intact_records(
     Ok(Some(intact))
 }
 
-/// Adds to `intact` as much of the corrupt range `lost` as the learners have, and records the rest
-/// as lost.
-async fn fill_from_learners(
+/// Adds to `intact` as much of the corrupt range `lost` as the learners have, and of the rest
+/// the batches that pass their own checksums.
+async fn fill_corrupt_range(
     core: &Rc<Core>,
     job: &RescueJob,
     intact: &mut RescuedRecords,
@@ -206,7 +206,11 @@ async fn fill_from_learners(
     while !lost.is_empty() {
         let LearnerRead { from, batches } = read_from_learners(core, job.group, &lost).await?;
         if from > lost.start {
-            intact.lost_ranges.push(lost.start..from);
+            let lacking = lost.start..from;
+            for (header, batch) in core.log.find_intact_batches(job.group, &lacking).await? {
+                add_old_batch(intact, job, &header, &batch);
+            }
+            intact.lost_ranges.push(lacking);
             lost.start = from;
         }
 

@@ -117,6 +117,22 @@ fn groups_keep_their_offsets_where_a_log_is_corrupted_after_it_was_read() {
     });
 }
 
+/// Without a coordinator's state, the log is all that a rescue has.
+#[test]
+fn a_flipped_bit_costs_a_rescue_only_its_own_batch() {
+    check(1, |bench| async move {
+        let (_, group, _) = set_up_corrupt_log(&bench).await;
+
+        let job = RescueJob { group, corrupt_ranges: Vec::new(), snapshot: None };
+        let intact = collect_intact_records(&bench.core, &job).await.unwrap().unwrap();
+        assert_eq!(intact.lost_ranges.len(), 1, "the read meets the corrupt chunk");
+
+        let batches = intact.into_batches(bench.core.log.timestamp_now());
+        let record_count = |batch: &BytesMut| BatchHeader::parse(batch).unwrap().next_offset().0;
+        assert_eq!(batches.iter().map(record_count).sum::<i64>(), GROUP_COUNT - 1);
+    });
+}
+
 /// The learners have only the records that the corrupt replica has sent them.
 #[test]
 fn a_corrupt_log_is_rebuilt_while_others_learn_from_it() {

@@ -111,7 +111,6 @@ fn note_bit_flip(scenario: &UnguardedScenario, node: &ClusterNode, path: &Path, 
     if lost.is_empty() {
         note_corrupt_replicas(scenario, node, path);
         lost.extend(marks::find_in_bytes(&[segment, peek("map")].concat()));
-        lost.extend(unsettled_coordinator_records(scenario, node, path));
     } else {
         scenario.log_step(format!(
             "node {} gets a corrupt batch of {:?}",
@@ -123,26 +122,4 @@ fn note_bit_flip(scenario: &UnguardedScenario, node: &ClusterNode, path: &Path, 
     scenario
         .ledger
         .with(|ledger| lost.iter().for_each(|id| ledger.note_corrupt_record(*id, node.id)));
-}
-
-/// Returns the records in the node's journals that may yet be settled into this file, if it belongs
-/// to an internal topic. A rescue gives them up if they land in the corrupt range, as
-/// `docs/internals/failures.md` admits.
-fn unsettled_coordinator_records(
-    scenario: &UnguardedScenario,
-    node: &ClusterNode,
-    path: &Path,
-) -> RecordIds {
-    let [topic] = affected_topics(scenario, path)[..] else {
-        return RecordIds::new();
-    };
-    if !topic.is_internal() {
-        return RecordIds::new();
-    }
-
-    let mut unsettled = marks::find_in_journals(node, scenario.seed).records;
-    scenario.ledger.with(|ledger| {
-        unsettled.retain(|id| ledger.records[*id as usize].topic == topic);
-    });
-    unsettled
 }
