@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use corelog_base::{CollectTree, GroupId, TimestampMs};
+use corelog_base::{CollectTree, GroupId, NodeId, TimestampMs};
 use corelog_cluster::{MoveReason, PartitionRegistration};
 use corelog_consensus::Configuration;
 
@@ -65,19 +65,21 @@ fn unusable_sole_replicas(view: &View<'_>, now: TimestampMs) -> IsrUpdates {
 }
 
 /// Returns the out-of-sync replicas of each partition that this core leads. Skips a partition with
-/// one replica, unless it is gaining replicas or had lagging ones.
+/// one replica, unless it is gaining replicas, or has or had lagging ones.
 fn lagging_partition_replicas(view: &View<'_>, now: TimestampMs) -> IsrUpdates {
     let mut updates = IsrUpdates::new();
     for partition in view.image.topics().flat_map(|topic| topic.partitions()) {
         let group = partition.group;
+        let departed = departed_replicas(view, partition, now);
         let needs_update = partition.replicas.len() > 1
             || is_gaining_replicas(partition)
+            || !departed.is_empty()
             || !view.status.out_of_sync(group).is_empty();
         if !needs_update || !view.replicas.contains_key(&group) || !view.leads(group) {
             continue;
         }
 
-        let mut lagging: Vec<_> = lagging_followers(view, group, now).collect();
+        let mut lagging: Vec<_> = lagging_followers(view, group, now).chain(departed).collect();
         if is_gaining_replicas(partition)
             && let Some(configuration) = view.consensus.configuration(group)
         {
@@ -122,6 +124,31 @@ fn lagging_followers(
             has_lost_state: status.is_recovering,
         })
     })
+}
+
+/// Returns the replicas that have left the Raft group of an unfinished reassignment. The group may
+/// have reached an earlier target, and the metadata lists them until it reaches the current one.
+fn departed_replicas(
+    view: &View<'_>,
+    partition: &PartitionRegistration,
+    now: TimestampMs,
+) -> Vec<OutOfSyncReplica> {
+    let Some(moving) = &partition.moving else {
+        return Vec::new();
+    };
+    let Some(configuration) = view.consensus.configuration(partition.group) else {
+        return Vec::new();
+    };
+    if moving.target.iter().all(|member| configuration.voters.contains(member)) {
+        // The reassignment is about to complete.
+        return Vec::new();
+    }
+
+    let members = configuration.members();
+    let stays =
+        |node: &NodeId| members.iter().chain(&moving.target).any(|other| other.node == *node);
+    let departed = partition.replica_nodes().into_iter().filter(|node| !stays(node));
+    departed.map(|node| OutOfSyncReplica { node, since: now, has_lost_state: false }).collect()
 }
 
 /// Returns whether a reassignment is raising the partition's number of replicas.

@@ -1,6 +1,6 @@
 //! Tests which replicas count as out of sync.
 
-use corelog_base::{LeaderEpoch, NodeId};
+use corelog_base::LeaderEpoch;
 use corelog_cluster::{MetadataRecord, NodeRegistration};
 use corelog_consensus::GroupSpec;
 

@@ -18,6 +18,7 @@ mod recovered_transactions;
 mod replacing;
 mod restored_ids;
 mod restoring;
+mod retargeted_moves;
 mod rivals;
 mod sealed_segments;
 mod waits;

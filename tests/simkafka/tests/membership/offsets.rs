@@ -33,12 +33,8 @@ fn cluster(world: &World) -> (Node, Node, String) {
     nodes[0].create("__consumer_offsets", 3, 3);
     nodes[0].is_healthy();
 
-    let broker = nodes[0].brokers().remove(0);
-    let quorum = corelog_simkafka::run_on_core(&broker.runtime().clone(), async move {
-        broker.describe_quorum().await
-    });
-    let leader = nodes[0].wait_for(quorum).flatten().unwrap().unwrap().leader;
-    nodes.sort_by_key(|node| node.id() != leader.0);
+    let controller_id = nodes[0].controller_id();
+    nodes.sort_by_key(|node| node.id() != controller_id);
     let [controller, node, _] = nodes;
 
     let mut groups = (0..).map(|number| format!("g{number}"));

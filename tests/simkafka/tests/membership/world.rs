@@ -324,6 +324,15 @@ impl Node {
         self.wait_for(Connection::open(&self.rt, self.address()))?.ok()
     }
 
+    /// The id of the node that leads the controller quorum.
+    pub(crate) fn controller_id(&self) -> i32 {
+        let broker = self.brokers().remove(0);
+        let quorum = corelog_simkafka::run_on_core(&broker.runtime().clone(), async move {
+            broker.describe_quorum().await
+        });
+        self.wait_for(quorum).flatten().unwrap().unwrap().leader.0
+    }
+
     /// The id of a partition's leader, as this node names it to clients.
     pub(crate) fn leader(&self, topic: &str, index: i32) -> Option<i32> {
         let metadata = self.run(async |client| client.metadata(TopicFilter::All).await);

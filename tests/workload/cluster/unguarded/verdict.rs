@@ -454,7 +454,10 @@ async fn check_served(scenario: &UnguardedScenario, topic: WorkloadTopic) -> Res
 
     let mut reads = BTreeMap::new();
     for node in assignment.replicas.into_iter().filter(|node| {
-        dead.is_none_or(|dead| dead != *node && !is_blank_and_leaving(scenario, *node))
+        let has_departed = !assignment.target.contains(node) && !is_in_sync(scenario, topic, *node);
+        dead.is_none_or(|dead| {
+            dead != *node && !is_blank_and_leaving(scenario, *node) && !has_departed
+        })
     }) {
         let read = check_replica(scenario, topic, node, &owed).await;
         reads.insert(node, read.map_err(|reason| format!("node {node} {reason}"))?);
@@ -486,6 +489,14 @@ fn compare_replicas(
             }
         }
     });
+}
+
+/// Returns false if the topic's leader reports a node's replica as out of sync, and so sends no
+/// consumer there.
+fn is_in_sync(scenario: &UnguardedScenario, topic: WorkloadTopic, node: NodeId) -> bool {
+    let leader = scenario.leader(topic).and_then(|leader| leader.serving_broker(0));
+    let missing = leader.map(|broker| broker.out_of_sync_replicas(scenario.partition_key(topic)));
+    missing.into_iter().flatten().all(|replica| replica.node != node)
 }
 
 /// Returns whether a node has lost its directory, which is being removed from the cluster. Machines
