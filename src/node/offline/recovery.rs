@@ -248,11 +248,11 @@ fn check_lost_nodes(
     let surviving_voters = voter_count - member.voters.iter().filter(is_lost).count();
     if 2 * surviving_voters > voter_count {
         return Err(Error::new(format!(
-            "this node can only continue without all others. If health has reported that the controller quorum is lost \
-             although the remaining nodes ran, some of those have lost their state, and must be given up too. {way_on}. \
-             Otherwise the nodes that are left have a controller quorum without the lost ones: start them all. `corelog \
-             cluster recover` then recovers partitions that have lost their quorum, and `corelog cluster remove N` removes a \
-             lost node. A copy of this directory may be recovered while the node runs ({CREDENTIALS_HINT})"
+            "the nodes that are left have a controller quorum without the lost ones: start them all. `corelog cluster \
+             recover` then recovers partitions that have lost their quorum, and `corelog cluster remove N` removes a lost \
+             node. Only if health reports that the controller quorum is lost although they run, some of them have lost \
+             their state. One node must then give up all others, with the records that only they have. {way_on}. \
+             A copy of this directory may be recovered while the node runs ({CREDENTIALS_HINT})"
         )));
     }
 
@@ -433,6 +433,16 @@ mod tests {
         check(3, 3, &[3], Err("Here that is --lost 2,3."));
         check(3, 3, &[1, 2, 3], Err("node 1 is not one of the other members"));
         check(3, 3, &[], Err("have a controller quorum without"));
+    }
+
+    #[test]
+    fn a_refusal_names_the_way_without_a_loss_first() {
+        let member = member(&cluster(7, 3, 3));
+        let others: Vec<ClusterMember> = member.members().skip(1).cloned().collect();
+
+        let refusal = check_lost_nodes(&[3], &member, &others).unwrap_err().to_string();
+        let (before_flag, _) = refusal.split_once("--lost").unwrap();
+        assert!(before_flag.contains("start them all"), "{refusal}");
     }
 
     /// Each other member's address accepts connections and closes them without a response.
