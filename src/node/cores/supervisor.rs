@@ -148,17 +148,18 @@ impl<'a> Supervisor<'a> {
             reclamation::finish_reclaim(self.rt, &dir).await?;
         }
 
-        let is_lone_copy =
-            matches!(&origin, DirectoryOrigin::Copy { members } if members.len() <= 1);
-        self.send_command(0, CoreCommand::ReportOrigin(origin))?;
-        self.await_replies(1).await?;
-        self.replace_marks(marks, &dir).await;
-
         // The backup of a single node may be from before its cluster grew. A member that dials this
         // node reveals that, which must happen before the node assigns offsets a second time.
+        // The old marks stay meanwhile, so that the start after a kill waits too.
+        let is_lone_copy =
+            matches!(&origin, DirectoryOrigin::Copy { members } if members.len() <= 1);
         if is_lone_copy && self.plan.accepts_remote_peers() {
             self.rt.sleep(QUIET_PERIOD).await;
         }
+
+        self.send_command(0, CoreCommand::ReportOrigin(origin))?;
+        self.await_replies(1).await?;
+        self.replace_marks(marks, &dir).await;
 
         self.open_listeners().await
     }

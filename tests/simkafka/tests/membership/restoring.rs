@@ -186,6 +186,27 @@ fn a_backup_from_before_the_cluster_grew_serves_nobody_beside_running_members() 
 }
 
 #[test]
+fn a_backup_that_is_killed_while_it_waits_for_members_waits_again() {
+    let world = World::new();
+    let ([first, b, c], old) = grown(&world);
+    first.put_data(&old.copied());
+    for node in [&b, &c] {
+        node.host.pause(Duration::from_secs(2));
+    }
+
+    first.start_alone();
+    world.sim.run_for(Duration::from_millis(1500));
+    assert!(!first.is_serving());
+    first.kill();
+
+    first.start_alone();
+    first.until(|| {
+        assert!(!first.is_serving());
+        first.has_said("the node restarts")
+    });
+}
+
+#[test]
 fn a_single_node_that_is_restored_after_it_has_grown_is_rebuilt_and_keeps_its_logs() {
     let world = World::new();
     let [first, b, c] = forked(&world);
