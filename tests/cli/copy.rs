@@ -170,6 +170,12 @@ fn a_copy_of_old_records_fails_if_the_retention_cannot_be_read() {
     fs::write(node.path("input"), r#"{"timestamp":5,"value":"old"}"#).unwrap();
     let produce = format!("produce t -f json -X sasl.username=ann -X sasl.password={password}");
     node.assert_fails(&produce, 1, &["describe-configs", "all records were written"]);
+
+    // The default retention keeps this record, but a shorter one would not.
+    let yesterday_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() - 86_400_000;
+    let line = format!(r#"{{"timestamp":{yesterday_ms},"value":"old"}}"#);
+    fs::write(node.path("input"), line).unwrap();
+    node.assert_fails(&produce, 0, &["If its retention is shorter than the default"]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ enum TimestampPolicy {
 }
 
 /// Finds the topics that replace the input's timestamps, or will soon delete records because of
-/// them. Fetches settings and warns at most once per topic.
+/// them. Fetches settings and names a line at most once per topic.
 pub(super) struct TimestampCheck {
     client: Client,
     topics: BTreeMap<String, TimestampPolicy>,
@@ -49,7 +49,14 @@ impl TimestampCheck {
         let policy = match self.topics.get(&topic) {
             Some(policy) => *policy,
             None => {
-                let policy = self.fetch_policy(&topic).await.unwrap_or(TimestampPolicy::Unknown);
+                let policy = self.fetch_policy(&topic).await.unwrap_or_else(|| {
+                    print_stderr(&format!(
+                        "corelog: warning: the settings of topic {topic} can't be read, which needs \
+                         the operation describe-configs. If its retention is shorter than the default \
+                         of 7 days, it may delete records with old timestamps at once"
+                    ));
+                    TimestampPolicy::Unknown
+                });
                 self.topics.insert(topic.clone(), policy);
                 policy
             }
@@ -72,8 +79,8 @@ impl TimestampCheck {
             TimestampPolicy::Unknown if is_older(DEFAULT_RETENTION_MS) => {
                 self.expiring.push(topic.clone());
                 format!(
-                    "line {line} of the input is older than the default retention of 7 days, and the \
-                     settings of topic {topic} can't be read, which needs the operation describe-configs"
+                    "line {line} of the input is older than the default retention of 7 days, so \
+                     topic {topic} may soon delete such records"
                 )
             }
             _ => return,
