@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use tokio::sync::Notify;
 
 use crate::error::Error;
-use crate::key_set::{JwtHeader, KeySet};
+use crate::key_set::{JwtHeader, KeyDigest, KeySet};
 use crate::users::{AuthenticatedUser, check_username};
 
 /// The requirements on the claims of a JWT.
@@ -79,11 +79,18 @@ impl TokenVerifier {
             self.unknown_key_seen.notify_one();
             return Err(Error::refused("the token's key is not in the key set"));
         }
-        if !keys.is_signature_valid(&header, message, signature) {
+        let Some(signer) = keys.find_signer(&header, message, signature) else {
             return Err(Error::refused("the token's signature is not valid"));
-        }
+        };
 
-        self.rules.check_claims(&decode_part(claims)?, now)
+        let identity = self.rules.check_claims(&decode_part(claims)?, now)?;
+        Ok(AuthenticatedUser { token_signer: Some(signer.clone()), ..identity })
+    }
+
+    /// Returns whether the current key set has this key.
+    pub(crate) fn has_key(&self, digest: &KeyDigest) -> bool {
+        let keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        keys.as_ref().is_some_and(|keys| keys.contains_key(digest))
     }
 }
 

@@ -150,6 +150,24 @@ async fn only_keys_of_the_set_count() {
 }
 
 #[test]
+fn a_login_lasts_while_the_key_set_has_its_key_under_any_id() {
+    let [signer, other] = [1, 2].map(TestIssuer::new);
+    let tokens = std::sync::Arc::new(signer.verifier());
+    let identity = tokens.verify(&signer.token("a", TimestampMs(2_000_000)), NOW).unwrap();
+    let verifiers = CredentialVerifiers { tokens: Some(tokens.clone()), ..Default::default() };
+
+    for (keys, is_removed) in [
+        (signer.key_set_json(), false),
+        (signer.key_set_json().replace("key-1", "renamed"), false),
+        (other.key_set_json(), true),
+        (other.key_set_json().replace("key-2", "key-1"), true),
+    ] {
+        tokens.set_keys(KeySet::parse(keys.as_bytes()).unwrap());
+        assert_eq!(verifiers.has_removed_key_of(&identity), is_removed, "{keys}");
+    }
+}
+
+#[test]
 fn a_key_set_needs_a_public_signing_key() {
     let rsa = |extra_fields: &str| {
         format!(r#"{{"kty":"RSA","n":"{MODULUS}","e":"AQAB",{extra_fields}}}"#)

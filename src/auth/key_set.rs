@@ -6,6 +6,7 @@ use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, 
 use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
 
+use crate::credential::ScramHash;
 use crate::error::Error;
 
 /// The most signing keys in a key set. It bounds the work for a token without a key id, which is
@@ -25,7 +26,12 @@ struct VerificationKey {
     /// would choose `none`, or HMAC with the public key as the secret.
     algorithm: Algorithm,
     public_key: DecodingKey,
+    digest: KeyDigest,
 }
+
+/// The SHA-256 of a public key's numbers. It names the key in any key set, whatever its id.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct KeyDigest(Vec<u8>);
 
 /// A JSON Web Key Set whose keys are not parsed yet, so that an unsupported key can be skipped.
 #[derive(Deserialize)]
@@ -59,21 +65,25 @@ impl KeySet {
         self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 
-    /// Returns whether `message` was signed by a key with the header's algorithm and, if the header
-    /// has one, its key id.
-    pub(crate) fn is_signature_valid(
+    pub(crate) fn contains_key(&self, digest: &KeyDigest) -> bool {
+        self.0.iter().any(|key| key.digest == *digest)
+    }
+
+    /// Returns the key that has signed `message`, among those with the header's algorithm and, if
+    /// the header has one, its key id.
+    pub(crate) fn find_signer(
         &self,
         header: &JwtHeader,
         message: &str,
         signature: &str,
-    ) -> bool {
+    ) -> Option<&KeyDigest> {
         let claimed_algorithm = header.alg.parse::<Algorithm>().ok();
         let is_candidate = |key: &&VerificationKey| {
             (header.kid.is_none() || key.id == header.kid)
                 && Some(key.algorithm) == claimed_algorithm
         };
 
-        self.0.iter().filter(is_candidate).any(|key| {
+        let signer = self.0.iter().filter(is_candidate).find(|key| {
             jsonwebtoken::crypto::verify(
                 signature,
                 message.as_bytes(),
@@ -81,7 +91,8 @@ impl KeySet {
                 key.algorithm,
             )
             .unwrap_or(false)
-        })
+        });
+        signer.map(|key| &key.digest)
     }
 }
 
@@ -133,7 +144,9 @@ impl VerificationKey {
             None => *allowed_algorithms.first()?,
         };
 
+        let numbers = serde_json::to_vec(&jwk.algorithm).ok()?;
         Some(Self {
+            digest: KeyDigest(ScramHash::Sha256.digest(&numbers).as_ref().to_vec()),
             public_key: DecodingKey::from_jwk(&jwk).ok()?,
             id: jwk.common.key_id,
             algorithm,

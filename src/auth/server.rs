@@ -76,6 +76,14 @@ enum ServerLoginState {
     Finished,
 }
 
+impl CredentialVerifiers {
+    /// Returns whether `identity` has logged in with a token whose key has left the key set.
+    pub fn has_removed_key_of(&self, identity: &AuthenticatedUser) -> bool {
+        let checked = self.tokens.as_ref().zip(identity.token_signer.as_ref());
+        checked.is_some_and(|(tokens, signer)| !tokens.has_key(signer))
+    }
+}
+
 impl ServerLogin {
     /// Starts a login with `mechanism`. The nonce must be unpredictable.
     pub fn new(mechanism: SaslMechanism, nonce: [u8; NONCE_BYTES]) -> Self {

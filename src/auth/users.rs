@@ -11,6 +11,7 @@ use crate::credential::{
     ITERATIONS_MIN, SALT_BYTES, ScramHash, StoredCredential, constant_time_eq,
 };
 use crate::error::{Error, ErrorKind};
+use crate::key_set::KeyDigest;
 use crate::properties::read_as_latin1;
 
 /// The length limit of a username. No user has a longer name, and it would only fill the logs.
@@ -51,6 +52,8 @@ pub struct AuthenticatedUser {
     /// Whether a stored user sent the password in cleartext. Such a login is valid only while the
     /// matched credential is the user's newest.
     pub is_cleartext: bool,
+    /// The key that has signed the bearer token. The login is valid only while the key set has it.
+    pub(crate) token_signer: Option<KeyDigest>,
 }
 
 /// The PLAIN users of the node's configuration: `user_NAME="…"` in a JAAS line.
@@ -86,7 +89,13 @@ impl AuthenticatedUser {
 
     /// Creates the login result for a user from a token or from the node's configuration.
     pub(crate) fn without_stored_credential(name: &str, expires: Option<TimestampMs>) -> Self {
-        Self { principal: Principal::user(name), expires, credential: None, is_cleartext: false }
+        Self {
+            principal: Principal::user(name),
+            expires,
+            credential: None,
+            is_cleartext: false,
+            token_signer: None,
+        }
     }
 }
 
@@ -163,6 +172,7 @@ impl UserAccount {
             expires: None,
             credential: Some((self.hash, self.credential)),
             is_cleartext: false,
+            token_signer: None,
         })
     }
 }

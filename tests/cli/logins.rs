@@ -190,15 +190,17 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
     );
 
     let [old, new] = [1, 2].map(|seed| TestIssuer::new(seed).token("dave", TimestampMs(1 << 50)));
-    let passes = |token: &str| {
+    let connect = |token: &str| {
         let token = token.into();
         let extensions = Vec::new();
-        login(port, &ClientCredentials::Bearer { token, extensions }).is_some()
+        login(port, &ClientCredentials::Bearer { token, extensions })
     };
+    let passes = |token: &str| connect(token).is_some();
 
     fs::write(&file, TestIssuer::new(1).key_set_json()).unwrap();
     let node = serve(dir.path(), port, &settings).start();
-    assert!(passes(&old) && !passes(&new));
+    let mut open = connect(&old).unwrap();
+    assert!(!passes(&new));
     assert_eq!(status(port, "/else", Some(&format!("Bearer {old}"))), 404);
 
     fs::write(&file, TestIssuer::new(2).key_set_json()).unwrap();
@@ -208,6 +210,10 @@ fn a_key_set_is_needed_at_the_start_and_read_again() {
         corelog_faults::poll_pause();
     }
     assert!(!passes(&old));
+
+    // The removed key also ends the logins that it has opened.
+    assert_eq!(open.read(&mut [0]).unwrap(), 0);
+    assert_eq!(status(port, "/else", Some(&format!("Bearer {old}"))), 401);
 
     assert_kept_nowhere(node, dir.path(), &[&old, &new]);
 }

@@ -25,8 +25,7 @@ const FAILED_ATTEMPT_WINDOW: Duration = Duration::from_secs(1);
 pub(super) const ATTEMPTS_PER_ADDRESS_MAX: usize = 8;
 /// The most pending or recently failed login attempts of all addresses together.
 const ATTEMPTS_MAX: usize = 128;
-/// How long a verified header is cached, since a polling page sends the same one each time. It is
-/// then verified again, because a key may have left the key set.
+/// How long a verified header is cached, since a polling page sends the same one each time.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 /// The most verified headers in the cache.
 const CACHED_HEADERS_MAX: usize = 256;
@@ -108,7 +107,8 @@ impl HttpAuthenticator {
     ) -> Result<Principal, HttpAuthError> {
         let header = header.ok_or(HttpAuthError::Unauthorized)?;
         let digest = AuthorizationHeader::digest(header);
-        if let Some(principal) = self.with_state(|state| state.cached_principal(&digest)) {
+        let cached = || self.with_state(|state| state.cached_principal(&digest, &self.verifiers));
+        if let Some(principal) = cached() {
             return Ok(principal);
         }
 
@@ -119,7 +119,7 @@ impl HttpAuthenticator {
 
         let _guard = self.verify_lock.lock().await;
         // Another request may have verified the same header while this one waited for the lock.
-        let principal = match self.with_state(|state| state.cached_principal(&digest)) {
+        let principal = match cached() {
             Some(principal) => principal,
             None => {
                 let identity =
@@ -193,15 +193,22 @@ impl HttpAuthenticator {
 
 impl HttpAuthState {
     /// Returns the principal of a cached header, unless the entry or its token has expired, or the
-    /// credential was revoked.
-    fn cached_principal(&self, digest: &[u8]) -> Option<Principal> {
+    /// credential or the token's key was revoked.
+    fn cached_principal(
+        &self,
+        digest: &[u8],
+        verifiers: &CredentialVerifiers,
+    ) -> Option<Principal> {
         let (identity, verified_at) = self.verified.get(digest)?;
         if verified_at.elapsed() >= CACHE_TTL {
             return None;
         }
 
         let is_expired = identity.expires.is_some_and(|expiry| expiry <= corelog_tls::now());
-        if is_expired || identity.is_revoked(self.users.as_deref()?) {
+        if is_expired
+            || verifiers.has_removed_key_of(identity)
+            || identity.is_revoked(self.users.as_deref()?)
+        {
             return None;
         }
 

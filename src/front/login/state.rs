@@ -475,6 +475,11 @@ impl Revalidate for ConnectionLogin {
             {
                 "the session has expired"
             }
+            LoginStatus::LoggedIn(sasl_session)
+                if self.logins.sasl.verifiers.has_removed_key_of(&sasl_session.identity) =>
+            {
+                "the token's key has left the key set"
+            }
             // A client that has just changed its own password is spared for one sweep, because
             // tools send one request per mechanism.
             LoginStatus::LoggedIn(_) if self.session.credential().take_own_change() => return,
