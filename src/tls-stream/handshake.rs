@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_rt::Stream;
-use corelog_tls::{Acceptor, Connector};
+use corelog_tls::{Acceptor, Connector, TrustWatch};
 use futures_lite::future::or;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{ServerName, UnixTime};
@@ -43,19 +43,16 @@ pub(crate) async fn server_handshake<H: HandshakeHost, S: Stream>(
             return Err(to_io_error(error));
         }
 
+        let clock = HandshakeClock::from_host(host);
+        let trust = acceptor.watch_trust(clock.0);
         let config = acceptor.config_for(&incoming);
         let config = config.ok_or_else(|| io::Error::other("this node has no certificate yet"))?;
         let mut config = Arc::unwrap_or_clone(config);
-        config.time_provider = HandshakeClock::from_host(host);
+        config.time_provider = clock;
 
         let connection = UnbufferedServerConnection::new(Arc::new(config)).map_err(to_io_error)?;
-        drive_handshake(
-            host,
-            &stream,
-            TlsEngine::new(RustlsConnection::Server(connection)),
-            incoming,
-        )
-        .await
+        let engine = TlsEngine::new(RustlsConnection::Server(connection));
+        drive_handshake(host, &stream, engine, incoming, Some(trust)).await
     };
 
     with_timeout(host, &stream, timeout, handshake).await
@@ -75,7 +72,7 @@ pub(crate) async fn client_handshake<H: HandshakeHost, S: Stream>(
     let handshake = async {
         let setup = ClientSetup { config, name };
         let engine = host.offload(|| setup.into_engine()).await?.map_err(to_io_error)?;
-        drive_handshake(host, &stream, engine, BytesMut::new()).await
+        drive_handshake(host, &stream, engine, BytesMut::new(), None).await
     };
 
     with_timeout(host, &stream, timeout, handshake).await
@@ -120,6 +117,7 @@ async fn drive_handshake<H: HandshakeHost, S: Stream>(
     stream: &S,
     mut engine: Box<TlsEngine>,
     mut incoming: BytesMut,
+    client_trust: Option<TrustWatch>,
 ) -> io::Result<TlsStream<S>> {
     loop {
         let step = move || {
@@ -136,7 +134,7 @@ async fn drive_handshake<H: HandshakeHost, S: Stream>(
         engine.check_failure().and(sent)?;
 
         if !engine.state().is_handshaking() {
-            return Ok(TlsStream::new(stream.clone(), engine, incoming));
+            return Ok(TlsStream::new(stream.clone(), engine, incoming, client_trust));
         }
         if engine.is_peer_closed() {
             return Err(closed_during_handshake());

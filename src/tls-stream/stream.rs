@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use corelog_rt::Stream;
+use corelog_tls::TrustWatch;
 use rustls::pki_types::CertificateDer;
 
-use crate::engine::{RECORD_BYTES_MAX, TlsEngine, reallocate, spare_capacity};
+use crate::engine::{RECORD_BYTES_MAX, TlsEngine, reallocate, spare_capacity, to_io_error};
 
 /// The largest read that gets only a small receive buffer, because it may wait for hours. A caller
 /// that offers more space expects that many bytes.
@@ -25,6 +26,9 @@ const RECEIVE_BUFFER_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 /// A `recv` never sends. If rustls responds to a record, the response goes out with the next
 /// `send`. EOF on the socket ends the stream with or without `close_notify`, because every protocol
 /// on top has frames with lengths.
+///
+/// On a server, `recv` and `send` fail once the trust store no longer admits the client's
+/// certificate.
 #[derive(Clone)]
 pub struct TlsStream<S> {
     pub(crate) socket: S,
@@ -34,6 +38,8 @@ pub struct TlsStream<S> {
 /// The part of a [`TlsStream`] that its clones share.
 pub(crate) struct TlsSession {
     peer_certificates: Vec<CertificateDer<'static>>,
+    /// Checks `peer_certificates` again after a change of the trust store. `None` on a client.
+    client_trust: Option<TrustWatch>,
     /// The mutable state. The mutex is never contended, and exists so that tokio tasks can hold the
     /// stream, and a connection can change its core.
     state: Mutex<SessionState>,
@@ -53,7 +59,12 @@ struct SessionState {
 }
 
 impl<S: Stream> TlsStream<S> {
-    pub(crate) fn new(socket: S, engine: Box<TlsEngine>, incoming: BytesMut) -> Self {
+    pub(crate) fn new(
+        socket: S,
+        engine: Box<TlsEngine>,
+        incoming: BytesMut,
+        client_trust: Option<TrustWatch>,
+    ) -> Self {
         let peer_certificates = engine.state().peer_certificates().unwrap_or_default().to_vec();
         let state = Mutex::new(SessionState {
             engine,
@@ -61,7 +72,7 @@ impl<S: Stream> TlsStream<S> {
             was_buffer_filled: false,
             is_sending: false,
         });
-        let session = Arc::new(TlsSession { peer_certificates, state });
+        let session = Arc::new(TlsSession { peer_certificates, client_trust, state });
 
         Self { socket, session }
     }
@@ -87,6 +98,7 @@ impl<S: Stream> TlsStream<S> {
     async fn receive(&self, plaintext: &mut BytesMut) -> io::Result<usize> {
         let initial_len = plaintext.len();
         loop {
+            self.session.check_trust()?;
             let Some(incoming) = self.session.lock_state().decrypt_or_take_buffer(plaintext)?
             else {
                 return Ok(plaintext.len() - initial_len);
@@ -121,6 +133,7 @@ impl<S: Stream> Stream for TlsStream<S> {
 
         async move {
             while !parts.is_empty() {
+                session.check_trust()?;
                 let records =
                     session.lock_state().begin_send(|engine| engine.encrypt_chunk(&mut parts))?;
                 socket.send(vec![records]).await?;
@@ -136,6 +149,12 @@ impl<S: Stream> Stream for TlsStream<S> {
 }
 
 impl TlsSession {
+    /// Fails with `InvalidData` if the client's certificate is no longer trusted.
+    fn check_trust(&self) -> io::Result<()> {
+        let checked = self.client_trust.as_ref().map(|trust| trust.check(&self.peer_certificates));
+        checked.unwrap_or(Ok(())).map_err(to_io_error)
+    }
+
     fn lock_state(&self) -> MutexGuard<'_, SessionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -11,7 +11,7 @@ use corelog_sim::Sim;
 use corelog_tls::testing::TestAuthority;
 use corelog_tls::{
     Acceptor, CertificateInfo, ClientAuth, Connector, HostNameCheck, TlsClientOptions,
-    TlsServerOptions, TlsVersions, explain_error, is_alert, server_name,
+    TlsServerOptions, TlsVersions, TrustStore, explain_error, is_alert, server_name,
 };
 use futures_lite::future::zip;
 
@@ -49,6 +49,10 @@ fn mutual_tls_options(authority: &TestAuthority) -> (TlsClientOptions, TlsServer
     };
 
     (client, server)
+}
+
+fn trust_in_both(first: &TestAuthority, second: &TestAuthority) -> TrustStore {
+    TrustStore::from_pem((first.pem() + &second.pem()).as_bytes()).unwrap()
 }
 
 fn build_configs(client: &TlsClientOptions, server: &TlsServerOptions) -> TlsConfigs {
@@ -311,16 +315,52 @@ fn without_the_check_of_the_name_the_chain_is_still_checked() {
 #[test]
 fn a_replaced_certificate_counts_for_new_connections_and_leaves_old_ones() {
     simulate(1, |rt| async move {
-        let configs = mutual_tls_configs("old");
+        let [old, new] = ["old", "new"].map(TestAuthority::new);
+        let (client, server) = mutual_tls_options(&old);
+        let configs = build_configs(&client, &server);
         let old_connection = handshake(&rt, &configs, socket_pair(&rt).await).await;
 
-        let (client, server) = mutual_tls_options(&TestAuthority::new("new"));
+        let (client, mut server) = mutual_tls_options(&new);
+        server.trust = Some(trust_in_both(&old, &new));
         configs.acceptor.replace(&server).unwrap();
         assert!(handshake(&rt, &configs, socket_pair(&rt).await).await.0.is_err());
 
         configs.connector.replace(&client).unwrap();
         check_connection(handshake(&rt, &configs, socket_pair(&rt).await).await, 1, 100).await;
         check_connection(old_connection, 1, 100).await;
+    });
+}
+
+#[test]
+fn an_authority_that_leaves_the_trust_store_ends_only_the_connections_of_its_clients() {
+    simulate(1, |rt| async move {
+        let [kept, removed] = ["kept", "removed"].map(TestAuthority::new);
+        let (mut client, mut server) = mutual_tls_options(&kept);
+        server.trust = Some(trust_in_both(&kept, &removed));
+        let configs = build_configs(&client, &server);
+        let kept_connection = handshake(&rt, &configs, socket_pair(&rt).await).await;
+
+        client.identity = Some(removed.issue("billing", &[]).identity());
+        configs.connector.replace(&client).unwrap();
+        let (client_end, server_end) = handshake(&rt, &configs, socket_pair(&rt).await).await;
+        let (client_end, server_end) = (client_end.unwrap(), server_end.unwrap());
+        check_transfer(&client_end, &server_end, 1, 100).await;
+
+        // The server already waits for a request when the trust store changes.
+        server.trust = Some(kept.trust());
+        let late_request = async {
+            configs.acceptor.replace(&server).unwrap();
+            client_end.send(vec![Bytes::from_static(b"x")]).await.unwrap();
+        };
+        let ((received, request), ()) =
+            zip(server_end.recv(BytesMut::with_capacity(9)), late_request).await;
+
+        assert!(
+            explain_error(&received.unwrap_err()).contains("not signed by a trusted authority")
+        );
+        assert!(request.is_empty());
+        assert!(server_end.send(vec![Bytes::from_static(b"x")]).await.is_err());
+        check_connection(kept_connection, 1, 100).await;
     });
 }
 

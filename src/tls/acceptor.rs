@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
@@ -47,9 +49,26 @@ pub struct TlsServerOptions {
 }
 
 /// A server's replaceable TLS configuration. Clones share it. A replacement applies to later
-/// handshakes, and doesn't affect open connections.
+/// handshakes. An open connection notices it only through its [`TrustWatch`].
 #[derive(Clone)]
-pub struct Acceptor(Arc<RwLock<Option<ServerConfigs>>>);
+pub struct Acceptor(Arc<AcceptorState>);
+
+/// The state that the clones of an [`Acceptor`] share.
+#[derive(Default)]
+struct AcceptorState {
+    configs: RwLock<Option<ServerConfigs>>,
+    /// The number of replacements that have removed a trusted certificate.
+    trust_removals: AtomicU64,
+}
+
+/// Notices that the certificate of one connection's client is no longer trusted.
+pub struct TrustWatch {
+    acceptor: Acceptor,
+    /// The time of the handshake. Later checks use it too, so an expiry closes no connection.
+    handshake_time: UnixTime,
+    /// The acceptor's number of removals at the last check that the client has passed.
+    checked_removals: AtomicU64,
+}
 
 /// The configurations of a server, which differ only in their key exchanges.
 #[derive(Clone)]
@@ -57,6 +76,8 @@ struct ServerConfigs {
     general: Arc<ServerConfig>,
     /// The configuration for clients whose first choice is X25519 or P-256.
     without_p384: Option<Arc<ServerConfig>>,
+    /// The verifier of client certificates, if the configurations were built from options with one.
+    client_verifier: Option<Arc<ClientVerifier>>,
 }
 
 impl TlsServerOptions {
@@ -72,11 +93,16 @@ impl TlsServerOptions {
     }
 
     fn build_config(&self, provider: Arc<CryptoProvider>) -> Result<ServerConfig, Error> {
+        let verifier: Arc<dyn ClientCertVerifier> = match self.client_verifier()? {
+            Some(verifier) => verifier,
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+
         let key = SingleCertAndKey::from(self.identity.certified_key());
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.versions.to_rustls())
             .map_err(|error| Error::new(ErrorKind::Setting, error.to_string()))?
-            .with_client_cert_verifier(self.client_verifier()?)
+            .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(key));
 
         // Disable session resumption, so that each connection's certificate is checked against the
@@ -86,10 +112,10 @@ impl TlsServerOptions {
         Ok(config)
     }
 
-    /// Builds the verifier of client certificates for the `client_auth` mode.
-    fn client_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    /// Builds the verifier of client certificates for the `client_auth` mode, if it needs one.
+    fn client_verifier(&self) -> Result<Option<Arc<ClientVerifier>>, Error> {
         if self.client_auth == ClientAuth::None {
-            return Ok(WebPkiClientVerifier::no_client_auth());
+            return Ok(None);
         }
 
         let trust = self.trust.as_ref().ok_or_else(|| {
@@ -102,7 +128,7 @@ impl TlsServerOptions {
         verifier.is_required = self.client_auth == ClientAuth::Required;
         verifier.checks_chain = self.client_auth != ClientAuth::Unchecked;
         verifier.cluster_authority.clone_from(&self.cluster_authority);
-        Ok(Arc::new(verifier))
+        Ok(Some(Arc::new(verifier)))
     }
 }
 
@@ -136,13 +162,18 @@ impl Acceptor {
         self.store(ServerConfigs {
             general: options.build_config(provider())?.into(),
             without_p384: Some(options.build_config(provider_without_p384())?.into()),
+            client_verifier: options.client_verifier()?,
         });
         Ok(())
     }
 
     /// Uses `config` for later handshakes.
     pub fn replace_config(&self, config: impl Into<Arc<ServerConfig>>) {
-        self.store(ServerConfigs { general: config.into(), without_p384: None });
+        self.store(ServerConfigs {
+            general: config.into(),
+            without_p384: None,
+            client_verifier: None,
+        });
     }
 
     /// Returns the current configuration, or `None` if a pending acceptor has none yet.
@@ -166,12 +197,48 @@ impl Acceptor {
         Some(configs.general)
     }
 
+    /// Returns the watch for a connection whose handshake begins at `handshake_time`. Call it before
+    /// [`Acceptor::config_for`], so that a replacement during the handshake is noticed.
+    pub fn watch_trust(&self, handshake_time: UnixTime) -> TrustWatch {
+        let checked_removals = self.0.trust_removals.load(Ordering::Acquire).into();
+        TrustWatch { acceptor: self.clone(), handshake_time, checked_removals }
+    }
+
     fn load(&self) -> Option<ServerConfigs> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.configs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn store(&self, configs: ServerConfigs) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some(configs);
+        let mut stored = self.0.configs.write().unwrap_or_else(PoisonError::into_inner);
+
+        let earlier = stored.as_ref().and_then(|stored| stored.client_verifier.as_ref());
+        if let Some((new, earlier)) = configs.client_verifier.as_ref().zip(earlier)
+            && !new.keeps_trust_of(earlier)
+        {
+            self.0.trust_removals.fetch_add(1, Ordering::Release);
+        }
+        *stored = Some(configs);
+    }
+}
+
+impl TrustWatch {
+    /// Checks the client's certificate `chain`, leaf first, against the current trust store. That
+    /// verifies signatures once after each removal from the store, and otherwise compares a number.
+    ///
+    /// # Errors
+    /// If a handshake would no longer accept the chain.
+    pub fn check(&self, chain: &[CertificateDer<'_>]) -> Result<(), rustls::Error> {
+        let removals = self.acceptor.0.trust_removals.load(Ordering::Acquire);
+        if removals == self.checked_removals.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+
+        let verifier = self.acceptor.load().and_then(|configs| configs.client_verifier);
+        if let Some((verifier, (leaf, intermediates))) = verifier.zip(chain.split_first()) {
+            verifier.verify_client_cert(leaf, intermediates, self.handshake_time)?;
+        }
+        self.checked_removals.store(removals, Ordering::Relaxed);
+        Ok(())
     }
 }
 

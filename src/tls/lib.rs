@@ -26,7 +26,7 @@ mod trust_entry;
 mod verifiers;
 mod version_1;
 
-pub use acceptor::{Acceptor, ClientAuth, TlsServerOptions};
+pub use acceptor::{Acceptor, ClientAuth, TlsServerOptions, TrustWatch};
 pub use certificate::{CertificateInfo, format_date, now};
 pub use connector::{Connector, HostNameCheck, TlsClientOptions, server_name};
 pub use diagnosis::{explain_error, is_alert, is_tls_error, starts_handshake};

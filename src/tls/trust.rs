@@ -93,6 +93,11 @@ impl TrustStore {
         self.entries.contains(certificate)
     }
 
+    /// Returns whether each entry of `other` is also an entry of this store.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self.entries.is_superset(&other.entries)
+    }
+
     /// Returns the issuer names that a server sends in its certificate request. A Java client
     /// presents a certificate only if its chain has one of these issuers.
     pub(crate) fn issuer_hints(&self) -> Vec<DistinguishedName> {

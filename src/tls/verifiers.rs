@@ -64,6 +64,15 @@ impl ClientVerifier {
         }
     }
 
+    /// Returns whether this verifier has every trusted certificate of `earlier`.
+    pub(crate) fn keeps_trust_of(&self, earlier: &Self) -> bool {
+        let keeps_cluster_authority = earlier
+            .cluster_authority
+            .as_ref()
+            .is_none_or(|old| self.cluster_authority.as_ref().is_some_and(|new| new.includes(old)));
+        keeps_cluster_authority && self.trust.includes(&earlier.trust)
+    }
+
     /// Returns whether `leaf` is a valid certificate that the cluster's authority issued to a
     /// member node.
     fn is_member_certificate(&self, leaf: &CertificateDer<'_>, now: UnixTime) -> bool {
