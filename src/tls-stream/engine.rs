@@ -26,9 +26,12 @@ pub(crate) const RECORD_BYTES_MAX: usize = HEADER_BYTES + PLAIN_RECORD_BYTES_MAX
 /// The most bytes that the enabled ciphers add to a record: the header, an 8-byte nonce and a
 /// 16-byte tag.
 const RECORD_OVERHEAD_BYTES_MAX: usize = HEADER_BYTES + 8 + 16;
-/// The limit on buffered records of an incomplete handshake message. It is twice the largest
+/// A client's limit on buffered records of an incomplete handshake message. It is twice the largest
 /// message that rustls accepts.
-const PARTIAL_HANDSHAKE_BYTES_MAX: usize = 128 << 10;
+const CLIENT_PARTIAL_HANDSHAKE_BYTES_MAX: usize = 128 << 10;
+/// The same limit of a server, which has many untrusted peers. It admits a message of two full
+/// records. That is 32 KiB, as in Java, and also bounds the certificates that a connection keeps.
+const SERVER_PARTIAL_HANDSHAKE_BYTES_MAX: usize = RECORD_BYTES_MAX;
 /// The most plaintext that is encrypted for one send. This much stays in the CPU's cache until the
 /// kernel has copied it.
 const SEND_CHUNK_BYTES_MAX: usize = 8 * PLAIN_RECORD_BYTES_MAX;
@@ -219,10 +222,14 @@ impl TlsEngine {
         };
         self.failure = result.err();
 
-        match buffered.len() {
-            0 => {}
-            1..=PARTIAL_HANDSHAKE_BYTES_MAX => self.partial_handshake = buffered,
-            _ => self.failure = Some(InvalidMessage::HandshakePayloadTooLarge.into()),
+        let buffered_bytes_max = match self.connection {
+            RustlsConnection::Client(_) => CLIENT_PARTIAL_HANDSHAKE_BYTES_MAX,
+            RustlsConnection::Server(_) => SERVER_PARTIAL_HANDSHAKE_BYTES_MAX,
+        };
+        if buffered.len() > buffered_bytes_max {
+            self.failure = Some(InvalidMessage::HandshakePayloadTooLarge.into());
+        } else if !buffered.is_empty() {
+            self.partial_handshake = buffered;
         }
     }
 

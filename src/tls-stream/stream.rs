@@ -53,6 +53,8 @@ struct SessionState {
     incoming: BytesMut,
     /// Whether the last receive filled its buffer, so that more data is probably waiting.
     was_buffer_filled: bool,
+    /// The size of `incoming` while much data arrives.
+    large_buffer_bytes: usize,
     /// Whether a send has started and not succeeded. The peer may then have a partial record, so no
     /// other send may follow.
     is_sending: bool,
@@ -70,6 +72,7 @@ impl<S: Stream> TlsStream<S> {
             engine,
             incoming,
             was_buffer_filled: false,
+            large_buffer_bytes: RECEIVE_BUFFER_BYTES_MAX,
             is_sending: false,
         });
         let session = Arc::new(TlsSession { peer_certificates, client_trust, state });
@@ -81,6 +84,11 @@ impl<S: Stream> TlsStream<S> {
     /// first. It is empty if the peer presented none.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         &self.session.peer_certificates
+    }
+
+    /// Limits the receive buffer to one record, for a connection that no budget of memory covers.
+    pub fn keep_receive_buffer_small(&self) {
+        self.session.lock_state().large_buffer_bytes = RECORD_BYTES_MAX;
     }
 
     /// Sends `close_notify`, unless a send is in progress. Waits for the socket like any send.
@@ -177,7 +185,7 @@ impl SessionState {
         // Less than one record is buffered, so both sizes leave free space.
         reallocate(
             &mut self.incoming,
-            if needs_large_buffer { RECEIVE_BUFFER_BYTES_MAX } else { RECORD_BYTES_MAX },
+            if needs_large_buffer { self.large_buffer_bytes } else { RECORD_BYTES_MAX },
         );
         Ok(Some(std::mem::take(&mut self.incoming)))
     }

@@ -365,6 +365,24 @@ fn an_authority_that_leaves_the_trust_store_ends_only_the_connections_of_its_cli
 }
 
 #[test]
+fn a_server_takes_a_certificate_of_two_records_and_no_larger_one() {
+    // Each name takes 50 bytes of the certificate.
+    for (name_count, is_accepted) in [(500, true), (1000, false)] {
+        simulate(1, |rt| async move {
+            let authority = TestAuthority::new("root");
+            let (mut client, server) = mutual_tls_options(&authority);
+            let names = Vec::from_iter((0..name_count).map(|index| format!("h{index:047}")));
+            let names = Vec::from_iter(names.iter().map(String::as_str));
+            client.identity = Some(authority.issue("billing", &names).identity());
+
+            let configs = build_configs(&client, &server);
+            let (_client_end, server_end) = handshake(&rt, &configs, socket_pair(&rt).await).await;
+            assert_eq!(server_end.is_ok(), is_accepted, "{name_count} names");
+        });
+    }
+}
+
+#[test]
 fn a_plain_client_gets_an_alert_and_a_silent_one_a_deadline() {
     simulate(1, |rt| async move {
         let TlsConfigs { acceptor, .. } = mutual_tls_configs("root");

@@ -17,14 +17,21 @@ KEY_STORE = Path(__file__).resolve().parents[2] / "src/tls/fixtures/keytool.jks"
 TLS = ["http.protocol=SSL", f"ssl.keystore.location={KEY_STORE}", "ssl.keystore.password=store-secret", "ssl.key.password=key-secret"]
 # The number of connections that the status port keeps.
 CLIENTS = 128
+# The number of connections that the registry keeps with TLS.
+REGISTRY_TLS_CLIENTS = 512
 SCHEMA_BYTES = 1_000_000
 SCHEMA_PATH = "/subjects/a/versions/1/schema"
 
 
+def open_connections(port):
+    """Returns the kernel's rows for the established connections of a listener."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return [row for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01"]
+
+
 def unsent_bytes(port):
     """Returns the bytes in the kernel's send queues of a listener's connections."""
-    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    return sum(int(row[4].split(":")[0], 16) for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01")
+    return sum(int(row[4].split(":")[0], 16) for row in open_connections(port))
 
 
 class HttpTest(unittest.TestCase):
@@ -106,3 +113,17 @@ class HttpTest(unittest.TestCase):
     def test_with_tls(self):
         self.start(TLS)
         self.check_all()
+
+    def test_more_tls_clients_than_the_registry_keeps(self):
+        self.start(TLS)
+        wait_until(lambda: self.request(REGISTRY_PORT, "/subjects").status == 200, "the registry serves")
+
+        # A burst of requests fills the node's receive buffers. The last head stays unfinished.
+        head = b"GET /subjects HTTP/1.1\r\nHost: 127.0.0.1\r\nCookie: " + b"x" * 24_000
+        before_bytes = self.node.resident_bytes()
+        for _ in range(REGISTRY_TLS_CLIENTS + 64):
+            self.connect(REGISTRY_PORT).sock.sendall((head + b"\r\n\r\n") * 6 + head)
+
+        self.assertEqual(self.request(REGISTRY_PORT, "/subjects").status, 200)
+        wait_until(lambda: len(open_connections(REGISTRY_PORT)) <= REGISTRY_TLS_CLIENTS, "the oldest connections are closed")
+        self.check_size("all connections", self.node.resident_bytes() - before_bytes, 128 * MIB)

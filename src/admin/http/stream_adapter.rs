@@ -37,6 +37,10 @@ pub(crate) struct StreamAdapter {
 
 impl StreamAdapter {
     pub(super) fn new(stream: MaybeTls<TokioSocket>) -> Self {
+        if let MaybeTls::Tls(stream) = &stream {
+            stream.keep_receive_buffer_small();
+        }
+
         Self {
             stream,
             unread: BytesMut::new(),

@@ -24,7 +24,12 @@ use crate::http::{
     SMALL_BODY_BYTES, establish_connection, serve_connection,
 };
 
-const CONNECTIONS_MAX: usize = 1024;
+/// The memory for all connections, outside the budgets for bodies.
+const CONNECTIONS_BYTES: usize = 128 << 20;
+/// The most that a connection holds without TLS: a head, hyper's buffer, and a small body.
+const PLAIN_CONNECTION_BYTES_MAX: usize = 128 << 10;
+/// The same with TLS, which adds its buffers and two copies of the client's certificates.
+const TLS_CONNECTION_BYTES_MAX: usize = 256 << 10;
 /// The time without a response after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a request may take in all, and how long for its TLS handshake or its body.
@@ -88,8 +93,12 @@ impl RegistryPort {
                 to_http_response(Err(busy(reason)))
             }),
         });
-        let acceptor = GuardedListener::new(listener, IDLE_TIMEOUT)
-            .with_connections_max(CONNECTIONS_MAX.min(descriptors_max));
+
+        let connection_bytes =
+            if tls.is_some() { TLS_CONNECTION_BYTES_MAX } else { PLAIN_CONNECTION_BYTES_MAX };
+        let connections_max = descriptors_max.min(CONNECTIONS_BYTES / connection_bytes);
+        let acceptor =
+            GuardedListener::new(listener, IDLE_TIMEOUT).with_connections_max(connections_max);
 
         std::thread::Builder::new().name("registry".into()).spawn(move || {
             corelog_rt::lower_background_priority();
