@@ -16,6 +16,7 @@ pub(crate) mod local_groups;
 pub(crate) mod outages;
 pub(crate) mod placement;
 mod reassignments;
+mod recoveries;
 mod replicas;
 mod settings;
 mod sources;

@@ -352,7 +352,14 @@ async fn recovered_below_min_isr(cluster: &TieredCluster) -> TieredTopic {
         assert!(topic.try_produce(0).await.is_err());
     }
     assert_eq!(topic.try_produce(0).await, Err(Error::NotEnoughReplicas));
+    assert!(warns_of_min_isr(cluster).await);
     topic
+}
+
+/// Returns whether health reports that a recovered partition refuses writes.
+async fn warns_of_min_isr(cluster: &TieredCluster) -> bool {
+    let health = cluster.retry(async || cluster.terminal().health().await).await;
+    health.warnings.iter().any(|finding| finding.kind == "recovered_below_min_isr")
 }
 
 #[test]
@@ -362,6 +369,9 @@ fn a_recovered_partition_takes_acks_all_once_its_min_isr_is_back() {
 
         cluster.start(3);
         assert_eq!(topic.produce(1).await, Offset(JUMP_END.0 + 1));
+
+        cluster.sleep_ms(10_000).await;
+        assert!(!warns_of_min_isr(cluster).await);
     });
 }
 
