@@ -68,6 +68,7 @@ pub(crate) fn cluster_findings(
     findings.set_or_clear(COPIED_DIRECTORY, FindingSubject::Cluster, check_copies(image));
 
     add_stalled_elections(reports, &mut findings);
+    super::recoveries::add_findings(reports, &mut findings);
     add_two_replica_warnings(image, &mut findings);
     super::acls::add_findings(view, reports, &mut findings);
     add_shared_rack_warnings(image, &mut findings);
