@@ -357,7 +357,7 @@ fn a_group_below_the_log_start_of_the_mirror_is_not_safe() {
 }
 
 #[test]
-fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
+fn a_forbidden_group_blocks_only_if_it_is_known_to_read_the_topics() {
     let source = SecureNode::start(&[]);
     let destination = Broker::start();
 
@@ -376,7 +376,10 @@ fn a_forbidden_group_is_a_warning_and_keeps_its_offsets() {
 
     source.run_ok("acl revoke mirror --operation describe --group ours");
     fs::copy(&file, destination.dir.path().join("source.properties")).unwrap();
-    let said = switch(&destination, "promote orders", 0);
+    let said = switch(&destination, "promote orders", 1);
+    assert!(said.contains("'ours': it can't be read") && !said.contains("'foreign'"), "{said}");
+
+    let said = switch(&destination, "promote orders --accept groups", 0);
     for group in ["ours", "foreign"] {
         assert!(said.contains(&format!("'{group}': it can't be read")), "{said}");
     }
@@ -405,6 +408,29 @@ fn a_group_whose_coordinator_is_offline_blocks_a_promotion() {
     let said = switch(&destination, "promote orders", 1);
     assert!(said.contains("'g': it can't be read at the source"), "{said}");
     assert!(Offsets::of(&destination.address).get("g").is_some());
+}
+
+#[test]
+fn an_offline_coordinator_blocks_a_promotion_although_no_cluster_lists_its_group() {
+    let (mut nodes, _, brokers) = cluster_with(3, &SINGLE_REPLICAS);
+    let destination = Broker::start();
+    let old = Offsets::of(&brokers);
+    until_healthy(&brokers);
+
+    ok(&brokers, "topic create orders -p 1 -r 3");
+    fill(&brokers, "orders", 10);
+    old.set("g", "orders", 3);
+
+    let id = old.runtime.block_on(old.client.group_coordinator("g")).unwrap();
+    let coordinator = nodes.iter_mut().find(|node| node.identity().1 == i64::from(id.0));
+    coordinator.unwrap().kill();
+
+    let _mirror = service(&brokers, &destination, &[]);
+    until_json(&destination.address, &words("mirror status"), |status| {
+        status["topics"][0]["state"] == "running"
+    });
+    let said = switch(&destination, "promote orders", 1);
+    assert!(said.contains("groups may be missing"), "{said}");
 }
 
 #[test]

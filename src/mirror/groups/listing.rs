@@ -22,33 +22,23 @@ pub(crate) async fn list_groups(
         metadata.topics.get(OFFSETS_TOPIC).into_iter().flat_map(|topic| topic.partitions.values());
     let coordinators: Vec<_> = partitions.map(|partition| partition.leader).collect();
 
-    let mut add = |severity, reason: String| {
-        let failure = Difference::new(
-            DifferenceKind::Groups,
-            severity,
-            format!("groups may be missing: {reason}"),
-        );
-        failures.push(
-            failure.with_remedy(format!("Check the brokers of the {}, and try again.", side.name)),
-        );
+    let incomplete = |reason: String| {
+        let message = format!("groups may be missing: {reason}");
+        Difference::new(DifferenceKind::Groups, Severity::Blocking, message)
+            .with_remedy(format!("Check the brokers of the {}, and try again.", side.name))
     };
 
     for (broker, error) in failed_brokers {
         if coordinators.is_empty() || coordinators.contains(&Some(broker.node)) {
-            add(
-                Severity::Blocking,
-                side.request_error(error, &format!("list the groups of broker {}", broker.node))
-                    .to_string(),
-            );
+            let action = format!("list the groups of broker {}", broker.node);
+            failures.push(incomplete(side.request_error(error, &action).to_string()));
         }
     }
 
-    // The groups that either cluster lists are requested by name, and block if they are offline.
+    // A group that only an offline partition knows would move without its offsets.
     if coordinators.contains(&None) {
-        add(
-            Severity::Warning,
-            format!("partitions of {OFFSETS_TOPIC} are offline at the {}", side.name),
-        );
+        let reason = format!("partitions of {OFFSETS_TOPIC} are offline at the {}", side.name);
+        failures.push(incomplete(reason).transient());
     }
 
     Ok(listed)

@@ -47,8 +47,8 @@ pub(super) fn check(snapshot: &PermissionSnapshot<'_>, findings: &mut Permission
         (_, AclListing::NoAuthorizer) if !principals.is_empty() => {
             let message = format!("the {} enforces no ACLs, but the {} does", new.side, old.side);
             let remedy = "Secure it first, unless every client may use these topics.";
-            return findings
-                .add(permission_difference(Severity::Warning, message).with_remedy(remedy));
+            let difference = permission_difference(snapshot.wider_access_severity(), message);
+            return findings.add(difference.with_remedy(remedy));
         }
         _ => return,
     };
@@ -119,9 +119,10 @@ impl AclComparison<'_> {
                         self.old.side, deny.principal
                     );
                     let remedy = format!("Run 'corelog acl deny' against the {}.", self.new.side);
+                    let severity = self.snapshot.wider_access_severity();
                     findings.add_for_topic(
                         topic,
-                        permission_difference(Severity::Warning, message).with_remedy(remedy),
+                        permission_difference(severity, message).with_remedy(remedy),
                     );
                 }
             }
@@ -209,7 +210,8 @@ impl AclComparison<'_> {
         let side = self.new.side;
         let message = format!("only the {side} allows {operation:?} to {principal}");
         let remedy = format!("If that is not meant, run 'corelog acl revoke' against the {side}.");
-        Some(permission_difference(Severity::Warning, message).with_remedy(remedy))
+        let severity = self.snapshot.wider_access_severity();
+        Some(permission_difference(severity, message).with_remedy(remedy))
     }
 
     /// Describes a lost permission. It blocks the switch only if the new primary has ACLs for the

@@ -74,7 +74,8 @@ pub(super) fn evaluate(snapshot: &PermissionSnapshot<'_>) -> Vec<Difference> {
         if let AclListing::Refused(error) = &cluster.acls {
             let message = format!("the ACLs of the {} can't be compared: {error}", cluster.side);
             let remedy = "Allow Describe on that cluster, or compare the applications' permissions yourself.";
-            findings.add(permission_difference(Severity::Warning, message).with_remedy(remedy));
+            let severity = snapshot.wider_access_severity();
+            findings.add(permission_difference(severity, message).with_remedy(remedy));
         }
     }
 

@@ -184,13 +184,28 @@ fn each_permission_that_an_application_would_lose_is_named() {
     let wider = APP.replace("ord*", "o*").replace("app", "*");
     check(
         &promotion(&[MIRROR, APP], &[MIRROR, &wider]),
-        &[(Warning, "only the destination allows"); 2],
+        &[(Blocking, "only the destination allows"); 2],
     );
 
     check(&promotion(&[MIRROR, APP], &[MIRROR]), &[(Warning, "has no ACL"); 3]);
 
     let denied = promotion(&[MIRROR, APP, "deny app read topic orders"], &[MIRROR, APP]);
-    check(&denied, &[(Warning, "only the source denies Read")]);
+    check(&denied, &[(Blocking, "only the source denies Read")]);
+}
+
+#[test]
+fn a_switch_to_a_cluster_with_no_or_unknown_acls_is_refused_and_run_warns() {
+    for (acls, phrase) in [
+        (AclListing::NoAuthorizer, "the destination enforces no ACLs"),
+        (AclListing::Refused("denied".to_owned()), "can't be compared"),
+    ] {
+        let mut snapshot = promotion(&[MIRROR, APP], &[MIRROR, APP]);
+        snapshot.destination.acls = acls;
+        check(&snapshot, &[(Blocking, phrase)]);
+
+        snapshot.switch = None;
+        check(&snapshot, &[(Warning, phrase)]);
+    }
 }
 
 #[test]
@@ -207,7 +222,7 @@ fn a_deleted_fence_and_a_new_writer_are_named() {
     let added = "deny app write topic orders; allow new write topic *";
     check(
         &failback(&[MIRROR, APP, added]),
-        &[(Warning, ": User:new may write"), (Warning, "only the source allows Write")],
+        &[(Warning, ": User:new may write"), (Blocking, "only the source allows Write")],
     );
 }
 
@@ -254,6 +269,6 @@ fn a_permission_that_only_the_new_primary_grants_is_named() {
     let revoked = "allow former read topic orders";
     check(
         &promotion(&[MIRROR, APP], &[MIRROR, APP, revoked]),
-        &[(Warning, "only the destination allows Read to User:former")],
+        &[(Blocking, "only the destination allows Read to User:former")],
     );
 }

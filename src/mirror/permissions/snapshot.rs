@@ -5,6 +5,7 @@ use corelog_client::{Acl, AclOperation, AclResource};
 
 use super::acl_index::AclIndex;
 use super::login::LoginPermissions;
+use crate::Severity;
 use crate::difference::{SwitchDirection, SwitchFlags};
 use crate::topic_record::TopicRecord;
 
@@ -62,6 +63,12 @@ impl PermissionSnapshot<'_> {
         self.records
             .iter()
             .filter(move |record| (record.role() == MirrorRole::Mirror) == is_promotion)
+    }
+
+    /// Returns the severity of a difference that may open a topic to further principals. It blocks
+    /// a switch. In `mirror run` it only warns, because it keeps no group from moving.
+    pub(super) fn wider_access_severity(&self) -> Severity {
+        if self.switch.is_some() { Severity::Blocking } else { Severity::Warning }
     }
 }
 
