@@ -142,7 +142,10 @@ impl TrackedGroup {
 
         let result = timeout(GROUP_TIMEOUT, self.read_sender(round)).await;
         if let Some(failure) = GroupFailure::from_result(result, "read", sender) {
-            self.failure = Some(failure.unreadable_if_forbidden());
+            // Only a group that is not known to read these topics may be somebody else's.
+            let is_reader = self.reads_round_topics(round);
+            self.failure =
+                Some(if is_reader { failure } else { failure.unreadable_if_forbidden() });
             return;
         }
 
