@@ -197,8 +197,8 @@ impl Acceptor {
         Some(configs.general)
     }
 
-    /// Returns the watch for a connection whose handshake begins at `handshake_time`. Call it before
-    /// [`Acceptor::config_for`], so that a replacement during the handshake is noticed.
+    /// Returns the watch for a connection whose handshake begins at `handshake_time`. Call it
+    /// before [`Acceptor::config_for`], so that a replacement during the handshake is noticed.
     pub fn watch_trust(&self, handshake_time: UnixTime) -> TrustWatch {
         let checked_removals = self.0.trust_removals.load(Ordering::Acquire).into();
         TrustWatch { acceptor: self.clone(), handshake_time, checked_removals }
