@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use corelog_rt::Stream;
+use corelog_tls::TrustWatch;
 use rustls::pki_types::CertificateDer;
 
-use crate::engine::{RECORD_BYTES_MAX, TlsEngine, reallocate, spare_capacity};
+use crate::engine::{RECORD_BYTES_MAX, TlsEngine, reallocate, spare_capacity, to_io_error};
 
 /// The largest read that gets only a small receive buffer, because it may wait for hours. A caller
 /// that offers more space expects that many bytes.
@@ -25,6 +26,9 @@ const RECEIVE_BUFFER_BYTES_MAX: usize = 8 * RECORD_BYTES_MAX;
 /// A `recv` never sends. If rustls responds to a record, the response goes out with the next
 /// `send`. EOF on the socket ends the stream with or without `close_notify`, because every protocol
 /// on top has frames with lengths.
+///
+/// On a server, `recv` and `send` fail once the trust store no longer admits the client's
+/// certificate.
 #[derive(Clone)]
 pub struct TlsStream<S> {
     pub(crate) socket: S,
@@ -34,6 +38,8 @@ pub struct TlsStream<S> {
 /// The part of a [`TlsStream`] that its clones share.
 pub(crate) struct TlsSession {
     peer_certificates: Vec<CertificateDer<'static>>,
+    /// Checks `peer_certificates` again after a change of the trust store. `None` on a client.
+    client_trust: Option<TrustWatch>,
     /// The mutable state. The mutex is never contended, and exists so that tokio tasks can hold the
     /// stream, and a connection can change its core.
     state: Mutex<SessionState>,
@@ -47,21 +53,29 @@ struct SessionState {
     incoming: BytesMut,
     /// Whether the last receive filled its buffer, so that more data is probably waiting.
     was_buffer_filled: bool,
+    /// The size of `incoming` while much data arrives.
+    large_buffer_bytes: usize,
     /// Whether a send has started and not succeeded. The peer may then have a partial record, so no
     /// other send may follow.
     is_sending: bool,
 }
 
 impl<S: Stream> TlsStream<S> {
-    pub(crate) fn new(socket: S, engine: Box<TlsEngine>, incoming: BytesMut) -> Self {
+    pub(crate) fn new(
+        socket: S,
+        engine: Box<TlsEngine>,
+        incoming: BytesMut,
+        client_trust: Option<TrustWatch>,
+    ) -> Self {
         let peer_certificates = engine.state().peer_certificates().unwrap_or_default().to_vec();
         let state = Mutex::new(SessionState {
             engine,
             incoming,
             was_buffer_filled: false,
+            large_buffer_bytes: RECEIVE_BUFFER_BYTES_MAX,
             is_sending: false,
         });
-        let session = Arc::new(TlsSession { peer_certificates, state });
+        let session = Arc::new(TlsSession { peer_certificates, client_trust, state });
 
         Self { socket, session }
     }
@@ -70,6 +84,11 @@ impl<S: Stream> TlsStream<S> {
     /// first. It is empty if the peer presented none.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         &self.session.peer_certificates
+    }
+
+    /// Limits the receive buffer to one record, for a connection that no budget of memory covers.
+    pub fn keep_receive_buffer_small(&self) {
+        self.session.lock_state().large_buffer_bytes = RECORD_BYTES_MAX;
     }
 
     /// Sends `close_notify`, unless a send is in progress. Waits for the socket like any send.
@@ -87,6 +106,7 @@ impl<S: Stream> TlsStream<S> {
     async fn receive(&self, plaintext: &mut BytesMut) -> io::Result<usize> {
         let initial_len = plaintext.len();
         loop {
+            self.session.check_trust()?;
             let Some(incoming) = self.session.lock_state().decrypt_or_take_buffer(plaintext)?
             else {
                 return Ok(plaintext.len() - initial_len);
@@ -121,6 +141,7 @@ impl<S: Stream> Stream for TlsStream<S> {
 
         async move {
             while !parts.is_empty() {
+                session.check_trust()?;
                 let records =
                     session.lock_state().begin_send(|engine| engine.encrypt_chunk(&mut parts))?;
                 socket.send(vec![records]).await?;
@@ -136,6 +157,12 @@ impl<S: Stream> Stream for TlsStream<S> {
 }
 
 impl TlsSession {
+    /// Fails with `InvalidData` if the client's certificate is no longer trusted.
+    fn check_trust(&self) -> io::Result<()> {
+        let checked = self.client_trust.as_ref().map(|trust| trust.check(&self.peer_certificates));
+        checked.unwrap_or(Ok(())).map_err(to_io_error)
+    }
+
     fn lock_state(&self) -> MutexGuard<'_, SessionState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -158,7 +185,7 @@ impl SessionState {
         // Less than one record is buffered, so both sizes leave free space.
         reallocate(
             &mut self.incoming,
-            if needs_large_buffer { RECEIVE_BUFFER_BYTES_MAX } else { RECORD_BYTES_MAX },
+            if needs_large_buffer { self.large_buffer_bytes } else { RECORD_BYTES_MAX },
         );
         Ok(Some(std::mem::take(&mut self.incoming)))
     }
