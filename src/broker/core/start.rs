@@ -8,6 +8,7 @@ use std::sync::Arc;
 use corelog_base::{GroupId, LogIndex, NodeId, Offset, PartitionIndex, TopicId};
 use corelog_cluster::{MetadataImage, StaticBrokerConfig};
 use corelog_consensus::Configuration;
+use corelog_consensus::SKIPPED_TERMS_MAX;
 use corelog_log::{
     CorruptRange, EntryRead, EntryReadPlan, Log, LogOptions, RestoredGroup, ScanShare,
 };
@@ -87,6 +88,8 @@ pub struct BrokerSetup {
     /// Whether the previous process has ended without a clean shutdown. If so, an only replica with
     /// the durability `memory` may lack acknowledged records.
     pub has_crashed: bool,
+    /// Whether the data directory is a copy. If so, its original may have used later leader epochs.
+    pub is_copy: bool,
     pub tier: TierSetup,
 }
 
@@ -134,6 +137,9 @@ impl OpenedBroker {
             is_restored: false,
             unflushed_records: setup.lost_power,
             unwritten_records: setup.has_crashed,
+            // The random part tells two restores of one backup apart.
+            skipped_terms: u64::from(setup.is_copy)
+                * (SKIPPED_TERMS_MAX + setup.seed % SKIPPED_TERMS_MAX),
         };
 
         let mut boot = BootState::new(setup.metadata_voters, setup.metadata_learners, lost);

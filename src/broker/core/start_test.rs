@@ -67,6 +67,7 @@ fn setup(options: LogOptions, share: ScanShare) -> BrokerSetup {
         is_replaced: false,
         lost_power: false,
         has_crashed: false,
+        is_copy: false,
         tier: corelog_tier::TierSetup::default(),
         scan_incomplete: false,
         metadata_expected: false,

@@ -99,6 +99,7 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
         is_replaced: false,
         lost_power: false,
         has_crashed: false,
+        is_copy: false,
         tier: corelog_tier::TierSetup::default(),
         scan_incomplete: false,
         metadata_expected: false,

@@ -46,6 +46,9 @@ pub(crate) struct DirectoryLoss {
     pub(crate) unflushed_records: bool,
     /// The process has crashed, so records that were only in memory may be lost.
     pub(crate) unwritten_records: bool,
+    /// The number of terms that an only replica skips, because the directory is a copy and its
+    /// original may have used them. 0 in an original.
+    pub(crate) skipped_terms: u64,
 }
 
 /// Tracks the startup of a core. It holds the logs found on disk until the metadata is current,
@@ -97,6 +100,11 @@ impl BootState {
             pending_starts: BTreeMap::new(),
             became_ready: Notify::new(),
         }
+    }
+
+    /// Returns the number of terms that a partition's only replica skips at this start.
+    pub(crate) fn skipped_terms(&self) -> u64 {
+        self.directory_loss.skipped_terms
     }
 
     /// Holds the partition logs that the startup scan has found, until the metadata assigns them to

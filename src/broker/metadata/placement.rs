@@ -336,7 +336,7 @@ pub(crate) fn create_raft_group(
         },
         Some(log) => raft_state_of(log),
     };
-    let restored = RestoredRaftState {
+    let mut restored = RestoredRaftState {
         state_loss,
         is_forked: boot.forked.remove(&group),
         may_be_outdated: restored_log.is_some(),
@@ -354,6 +354,12 @@ pub(crate) fn create_raft_group(
     };
     let is_only_member = members.len() == 1 && members[0].id == replica_id;
     let is_new = restored_log.is_none() && state_loss == StateLoss::Nothing;
+
+    // A consumer finds that its offset was given again only if the leader epoch is higher than any
+    // that it has seen. Groups with several members skip terms in their elections.
+    if is_only_member && restored_log.is_some() && group != GroupId::METADATA {
+        restored.hard_state.term.0 += boot.skipped_terms();
+    }
 
     let inputs = &mut effects.consensus_inputs;
     inputs.push(ConsensusInput::Create { spec, restored });

@@ -50,6 +50,8 @@ pub(crate) struct RecoveryState {
     pub(crate) lost_power: bool,
     /// Whether the previous process has ended without a clean shutdown.
     pub(crate) has_crashed: bool,
+    /// Whether the data directory is a copy of the one that the previous process has used.
+    pub(crate) is_copy: bool,
 }
 
 /// Whether the data directory is the one that the previous process has used.
@@ -514,6 +516,7 @@ fn broker_setup(
         is_replaced: plan.is_replacement && !recovery.has_started_before,
         lost_power: recovery.lost_power,
         has_crashed: recovery.has_crashed,
+        is_copy: recovery.is_copy,
         tier: corelog_tier::TierSetup {
             connector: Rc::clone(buckets),
             options: plan.tier_options,

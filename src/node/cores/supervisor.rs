@@ -122,7 +122,7 @@ impl<'a> Supervisor<'a> {
         };
         self.machine.on_scanned(&scan);
 
-        self.open_logs(scan, &placement).await?;
+        self.open_logs(scan, &placement, marks.is_copy()).await?;
         if previous.as_ref() != Some(&placement) {
             // Commit before any replica votes. Otherwise a crash could lose a vote, which could
             // then be cast twice.
@@ -261,6 +261,7 @@ impl<'a> Supervisor<'a> {
         &mut self,
         scan: RecoveryScan,
         placement: &JournalPlacement,
+        is_copy: bool,
     ) -> Result<(), Error> {
         let dir = &self.plan.data_dir;
         let cores = self.plan.node.cores;
@@ -275,6 +276,7 @@ impl<'a> Supervisor<'a> {
             has_started_before: placement.is_initialized,
             lost_power: marker.has_unrepaired_loss(),
             has_crashed: marker.was_left_behind(),
+            is_copy,
         };
         self.power_loss_marker = Some(marker);
 

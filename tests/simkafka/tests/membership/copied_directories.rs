@@ -149,6 +149,30 @@ impl<const N: usize> Scene<N> {
     }
 }
 
+/// New records get the offsets of lost ones. With the same epoch, a running consumer skipped them.
+#[test]
+fn an_only_replica_in_a_copy_leads_in_an_epoch_that_its_original_has_not_used() {
+    let scene = Scene::<1>::new();
+    let epoch_after_start = || {
+        scene.start(&scene.nodes);
+        scene.node().until(|| {
+            let metadata = scene.node().run(async |client| client.metadata(TopicFilter::All).await);
+            let partition = metadata.topics[TOPIC].partitions.values().next()?;
+            partition.leader.map(|_| partition.leader_epoch)
+        })
+    };
+
+    let backups = scene.kill_and_snapshot();
+    let lost_epoch = epoch_after_start();
+    scene.kill_and_snapshot();
+    scene.put_copies(&backups);
+    let restored_epoch = epoch_after_start();
+    assert!(restored_epoch > lost_epoch, "{restored_epoch} follows {lost_epoch}");
+
+    scene.kill_and_snapshot();
+    assert_eq!(epoch_after_start().0, restored_epoch.0 + 1, "only the first start skips");
+}
+
 fn check_restore<const N: usize>() {
     let scene = Scene::<N>::new();
     let backups = scene.kill_and_snapshot();
