@@ -4,12 +4,15 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use corelog_wire::native::v1::{
-    ApiVersionRange, CreateTopicRequest, CreateTopicResponse, HelloResponse, ListOffsetsRequest,
-    ListOffsetsResponse, ListedPart, MetadataRequest, MetadataResponse, Partition, ProduceResponse,
-    ProducedPart, Topic,
+    self, ApiVersionRange, CreateTopicRequest, CreateTopicResponse, HelloResponse, ListedPart,
+    Partition,
+};
+use corelog_wire::native::v2::{
+    ListOffsetsRequest, ListOffsetsResponse, MetadataRequest, MetadataResponse, Node,
+    ProduceRequest, ProduceResponse, ProducedPart, Topic,
 };
 use corelog_wire::native::{
-    Api, ApiRange, FrameMeta, META_BYTES_MAX, NativeFrameLimits, NativeHeader, encode, v2,
+    Api, FLAG_MORE, FrameMeta, META_BYTES_MAX, NativeFrameLimits, NativeHeader, encode,
 };
 
 use crate::{Error, ErrorKind};
@@ -36,14 +39,14 @@ pub(crate) fn handle_request(frame: &[u8], address: SocketAddr) -> Result<(Api, 
     let correlation = header.correlation;
     let parts: Vec<Bytes> = match api {
         Api::Hello => encode(correlation, 0, &hello_response(address), Vec::new())?,
-        Api::Metadata => {
-            let request = meta.read::<MetadataRequest>()?;
-            let names = request.topics.as_ref().map_or(&[][..], |names| names);
-            let topics = names.iter().map(|name| topic_metadata(name.as_str()));
-            let response =
-                MetadataResponse { error: 0, message: String::new(), topics: topics.collect() };
-            encode(correlation, 0, &response, Vec::new())?
+        // The client library pings with version 1.
+        Api::Metadata if header.version == 1 => {
+            let pong =
+                v1::MetadataResponse { error: 0, message: String::new(), topics: Vec::new() };
+            encode(correlation, 0, &pong, Vec::new())?
         }
+        Api::Metadata => encode_metadata_response(&meta, address)?,
+        Api::Unsubscribe => Vec::new(),
         Api::CreateTopic => {
             meta.read::<CreateTopicRequest>()?;
             let response = CreateTopicResponse { error: 0, message: String::new() };
@@ -64,13 +67,9 @@ pub(crate) fn handle_request(frame: &[u8], address: SocketAddr) -> Result<(Api, 
 
 /// Describes the sink as a node with one core that listens at `address`.
 fn hello_response(address: SocketAddr) -> HelloResponse {
-    // The sink supports only the first version of every API except Produce.
-    let supported =
-        |api: Api| ApiRange { max: if api == Api::Produce { 2 } else { 1 }, ..api.range() };
-
     // The sink has no durability settings to report, and no coordinators.
     let apis = Api::ALL.into_iter().filter(|api| *api < Api::DescribeTopic);
-    let ranges = apis.map(supported).map(|range| ApiVersionRange {
+    let ranges = apis.map(Api::range).map(|range| ApiVersionRange {
         api: range.api,
         min: range.min,
         max: range.max,
@@ -90,28 +89,37 @@ fn hello_response(address: SocketAddr) -> HelloResponse {
     }
 }
 
+/// Encodes the response to the Metadata request in `meta`. A watch gets only this first frame,
+/// because nothing ever changes.
+fn encode_metadata_response(meta: &FrameMeta, address: SocketAddr) -> Result<Vec<Bytes>, Error> {
+    let request = meta.read::<MetadataRequest>()?;
+    let names = request.topics.as_ref().map_or(&[][..], |names| names);
+    let topics = names.iter().map(|name| topic_metadata(name.as_str())).collect();
+
+    let host = address.ip().to_string();
+    let nodes = vec![Node { id: 1, host, port: address.port(), cores: 1, is_up: true }];
+    let response = MetadataResponse { error: 0, message: String::new(), nodes, topics };
+    let flags = if request.watch { FLAG_MORE } else { 0 };
+    Ok(encode(meta.header().correlation, flags, &response, Vec::new())?)
+}
+
 /// Describes a topic whose partitions are all led by the sink.
 fn topic_metadata(name: &str) -> Topic {
     let partitions = (0..PARTITIONS).map(|index| Partition { index, leader: 1, epoch: 1, core: 0 });
-    Topic { name: name.to_owned(), id: TOPIC_ID, error: 0, partitions: partitions.collect() }
+    Topic {
+        name: name.to_owned(),
+        id: TOPIC_ID,
+        error: 0,
+        generation: 1,
+        partition_count: PARTITIONS.unsigned_abs(),
+        partitions: partitions.collect(),
+    }
 }
 
 /// Encodes a response that acknowledges every part of the Produce request in `meta`.
 fn encode_produce_response(meta: &FrameMeta) -> Result<Vec<Bytes>, Error> {
-    let header = meta.header();
-    let count = match header.version {
-        1 => meta.read::<corelog_wire::native::v1::ProduceRequest>()?.parts.len(),
-        _ => meta.read::<v2::ProduceRequest>()?.parts.len(),
-    };
-
-    let part = ProducedPart { error: 0, base_offset: 0 };
+    let count = meta.read::<ProduceRequest>()?.parts.len();
+    let part = ProducedPart { error: 0, base_offset: 0, log_start: 0, append_time: -1 };
     let response = ProduceResponse { parts: vec![part; count] };
-
-    Ok(match header.version {
-        1 => encode(header.correlation, 0, &response, Vec::new())?,
-        _ => {
-            let response = v2::ProduceResponse::from(response);
-            encode(header.correlation, 0, &response, Vec::new())?
-        }
-    })
+    Ok(encode(meta.header().correlation, 0, &response, Vec::new())?)
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use corelog_base::ColdSort;
-use corelog_wire::native::v1::MetadataRequest;
-use corelog_wire::native::{Api, Outbound, encode, v2};
+use corelog_wire::native::v2::MetadataRequest;
+use corelog_wire::native::{Api, Outbound, encode};
 use tokio::runtime::Handle;
 
 use crate::backoff::Backoff;
@@ -39,8 +39,6 @@ struct ClientInner {
 /// The topics that a Metadata request covers.
 #[derive(Clone, Copy)]
 pub(crate) enum TopicQuery<'a> {
-    /// No topic. The response still lists the nodes.
-    NodesOnly,
     All,
     Named(&'a str),
     /// One topic, which the broker creates if it is missing and auto-creation is enabled, as for
@@ -201,7 +199,6 @@ impl Client {
         let home = self.home_connection().await?;
 
         let names = match query {
-            TopicQuery::NodesOnly => Some(Vec::new()),
             TopicQuery::All => None,
             TopicQuery::Named(name) | TopicQuery::NamedOrCreate(name) => {
                 Some(vec![name.to_owned()])
@@ -210,13 +207,10 @@ impl Client {
         let request = MetadataRequest {
             topics: names,
             create: matches!(query, TopicQuery::NamedOrCreate(_)),
+            watch: false,
         };
 
-        let version = home.hello().version(Api::Metadata)?;
-        let encode_request = |correlation| match version {
-            1 => encode(correlation, 0, &request, Vec::new()),
-            _ => encode(correlation, 0, &v2::MetadataRequest::from(request), Vec::new()),
-        };
+        let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
         let update = MetadataUpdate::decode(
             &home.call(Api::Metadata, encode_request).await?,
             home.address(),
@@ -246,20 +240,6 @@ impl Client {
     /// closed.
     pub(crate) async fn home_connection(&self) -> Result<Connection, Error> {
         self.shared.home.get_or_connect().await
-    }
-
-    /// Returns the connection of [`Client::home_connection`], or one to another node if the home
-    /// node lacks `api`, as it may during an upgrade.
-    pub(crate) async fn connection_supporting(&self, api: Api) -> Result<Connection, Error> {
-        let home = self.home_connection().await?;
-        let Err(unsupported) = home.hello().version(api) else {
-            return Ok(home);
-        };
-
-        // A new client may not have the list of nodes yet.
-        self.fetch_metadata(TopicQuery::NodesOnly).await?;
-        let other = self.shared.pool.any_supporting(&self.shared.cluster, api).await;
-        other.ok_or(unsupported)
     }
 
     /// Opens a new connection to `leader`, for the caller alone.

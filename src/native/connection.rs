@@ -89,7 +89,7 @@ impl Connection {
     ) -> Result<Self, Error> {
         let renewal = login::start(&link, options, runtime).await?;
         let reply = send_hello(&link, options).await?;
-        let hello = BrokerInfo::decode(&reply, link.address(), options).map_err(|error| {
+        let hello = BrokerInfo::decode(&reply, link.address()).map_err(|error| {
             if error.mismatch().is_some() && options.security.login().is_none() {
                 let context = format!("connect to {}: the listener needs a login", link.address());
                 Error::security_mismatch(Mismatch::NeedsLogin, context)

@@ -125,7 +125,7 @@ impl CoordinatorClient {
 
     /// Sends one FindCoordinator request, and returns the coordinator's node and core.
     async fn find(&self) -> Result<LeaderCore, Error> {
-        let connection = self.client.connection_supporting(Api::FindCoordinator).await?;
+        let connection = self.client.home_connection().await?;
         let encode_request = |correlation| self.find_request.frame(correlation, 0, Vec::new());
         let reply = connection.call(Api::FindCoordinator, encode_request).await?;
 
@@ -169,13 +169,11 @@ impl CoordinatorClient {
     }
 }
 
-/// Returns whether the coordinator should be looked up again after this error. That includes
-/// `Unsupported`: a node that is too old gets no request, so it can't report a move.
+/// Returns whether the coordinator should be looked up again after this error.
 fn may_have_moved(error: &Error) -> bool {
     matches!(
         error.kind,
         Kind::Disconnected
-            | Kind::Unsupported
             | Kind::Broker(
                 ErrorCode::NOT_COORDINATOR
                     | ErrorCode::COORDINATOR_NOT_AVAILABLE

@@ -34,8 +34,6 @@ struct FakeClusterState {
     /// The ports of nodes 0 to 2.
     ports: Vec<u16>,
     coordinator: i32,
-    /// The nodes that don't support consumer groups.
-    old_nodes: Vec<i32>,
     /// The node that responds to nothing.
     hung: Option<i32>,
     /// The node that Metadata reports as down.
@@ -119,11 +117,7 @@ impl FakeClusterState {
     }
 
     fn hello(&self, node: i32) -> v1::HelloResponse {
-        let ranges = if self.old_nodes.contains(&node) {
-            crate::Api::ALL.map(crate::Api::range).to_vec()
-        } else {
-            Api::ALL.map(Api::range).to_vec()
-        };
+        let ranges = Api::ALL.map(Api::range);
         let range = |ApiRange { api, min, max }| v1::ApiVersionRange { api, min, max };
 
         v1::HelloResponse {
@@ -394,29 +388,6 @@ async fn a_node_that_hangs_is_left_without_a_time_out() {
     nodes.change(|state| state.coordinator = 0);
     assert_eq!(outcome(overdue).await, Err(Kind::Disconnected));
     assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 0);
-}
-
-#[tokio::test]
-async fn an_old_node_is_named_or_passed_over() {
-    for (old, named) in [(vec![0, 1, 2], 0), (vec![0, 1], 1)] {
-        let nodes = FakeCluster::start().await;
-        nodes.change(|state| state.old_nodes = old);
-
-        // The client doesn't have the list of nodes yet.
-        let client = nodes.builder().connect().await.unwrap();
-        let group = CoordinatorClient::for_group(&client, "billing");
-        let error = soon(heartbeat(&group, HOUR)).await.unwrap().unwrap_err();
-        assert_eq!(error.kind, Kind::Unsupported);
-
-        let lack = format!("node {named} at {} lacks consumer groups", nodes.address(named));
-        assert!(error.context.starts_with(&lack), "{error}");
-        assert!(error.context.contains("upgrade"), "{error}");
-
-        if named == 1 {
-            nodes.change(|state| state.coordinator = 2);
-            assert_eq!(nodes.deliver_heartbeat(&group, HOUR).await.1.node, 2);
-        }
-    }
 }
 
 /// The tracing output of all tests.

@@ -40,8 +40,7 @@ impl Client {
     /// Fetches a topic's replication factor, and its effective settings with their sources.
     ///
     /// # Errors
-    /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if the topic doesn't exist. `Unsupported` if the broker
-    /// is too old for this request.
+    /// `Broker(UNKNOWN_TOPIC_OR_PARTITION)` if the topic doesn't exist.
     ///
     /// # Cancel safety
     /// Cancel safe: the call only reads.

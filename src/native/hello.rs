@@ -30,18 +30,19 @@ pub(crate) struct BrokerInfo {
 
 /// Returns the versions of `api` that this client uses, which may be fewer than `corelog_wire`
 /// defines.
-pub(crate) fn supported_versions(api: Api) -> ApiRange {
-    let max = match api {
-        Api::Produce => 3,
-        Api::Metadata | Api::Subscribe | Api::ListOffsets => 2,
-        _ => 1,
+fn supported_versions(api: Api) -> ApiRange {
+    let (min, max) = match api {
+        // Version 3 is only for transactions.
+        Api::Produce => (2, 3),
+        Api::Metadata | Api::Fetch | Api::Subscribe | Api::ListOffsets => (2, 2),
+        _ => (1, 1),
     };
-    ApiRange { max, ..api.range() }
+    ApiRange { api: api.number(), min, max }
 }
 
 /// Builds a Hello request with the client's name and supported versions.
 pub(crate) fn build_request(options: &ClientOptions) -> HelloRequest {
-    let ranges = options.api_ranges.iter().map(|range| ApiVersionRange {
+    let ranges = Api::ALL.into_iter().map(supported_versions).map(|range| ApiVersionRange {
         api: range.api,
         min: range.min,
         max: range.max,
@@ -55,11 +56,7 @@ pub(crate) fn build_request(options: &ClientOptions) -> HelloRequest {
 
 impl BrokerInfo {
     /// Decodes a Hello response, and picks the highest common version of each API.
-    pub(crate) fn decode(
-        reply: &Reply,
-        address: &str,
-        options: &ClientOptions,
-    ) -> Result<Self, Error> {
+    pub(crate) fn decode(reply: &Reply, address: &str) -> Result<Self, Error> {
         let response = reply.meta.read::<HelloResponse>()?;
         check_code(response.error.to_native(), &response.message, || {
             "send Hello to the broker".to_owned()
@@ -72,8 +69,8 @@ impl BrokerInfo {
         });
         let broker_ranges: BTreeMap<u16, ApiRange> =
             broker_ranges.map(|range| (range.api, range)).collect();
-        let versions = options.api_ranges.iter().filter_map(|client_range| {
-            let version = negotiate_version(*client_range, *broker_ranges.get(&client_range.api)?)?;
+        let versions = Api::ALL.into_iter().map(supported_versions).filter_map(|client_range| {
+            let version = negotiate_version(client_range, *broker_ranges.get(&client_range.api)?)?;
             Some((client_range.api, version))
         });
 
@@ -88,32 +85,15 @@ impl BrokerInfo {
         })
     }
 
-    /// Returns the negotiated version of `api`, or `Unsupported` if there is none that this client
-    /// implements.
+    /// Returns the negotiated version of `api`, or `Unsupported` if there is none.
     pub(crate) fn version(&self, api: Api) -> Result<u16, Error> {
-        let version = self.versions.get(&api.number()).copied();
-        let client_range = supported_versions(api);
-        version
-            .filter(|version| (client_range.min..=client_range.max).contains(version))
-            .ok_or_else(|| match api {
-                Api::FindCoordinator => self.unsupported_error("consumer groups and transactions"),
-                Api::GroupHeartbeat | Api::OffsetCommit | Api::OffsetFetch => {
-                    self.unsupported_error("consumer groups")
-                }
-                Api::InitTransactions | Api::TxnOffsetCommit | Api::EndTransaction => {
-                    self.unsupported_error("transactions")
-                }
-                _ => self.unsupported_error(&format!("this client's version of {api:?}")),
-            })
-    }
-
-    /// Returns the error for a node that is too old to support `feature`.
-    pub(crate) fn unsupported_error(&self, feature: &str) -> Error {
-        let node = self.node;
-        let address = &self.address;
-        let context = format!(
-            "node {node} at {address} lacks {feature} in the native protocol: upgrade corelog on that node"
-        );
-        Error::new(Kind::Unsupported, context)
+        self.versions.get(&api.number()).copied().ok_or_else(|| {
+            let Self { node, address, .. } = self;
+            let context = format!(
+                "node {node} at {address} lacks this client's version of {api:?} in the native \
+                 protocol: upgrade corelog on that node, or this client if it is the older one"
+            );
+            Error::new(Kind::Unsupported, context)
+        })
     }
 }

@@ -93,7 +93,6 @@ mod membership;
 mod offsets;
 mod options;
 mod producer;
-mod released_api;
 mod reply;
 mod rewind_backoff;
 mod socket;
@@ -132,8 +131,3 @@ pub use producer::{
 };
 pub use topic_partition::TopicPartition;
 pub use topics::{Partition, Topic};
-
-#[doc(hidden)]
-pub use corelog_wire::native::ApiRange;
-#[doc(hidden)]
-pub use released_api::Api;

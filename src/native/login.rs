@@ -11,10 +11,10 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 
+use crate::Error;
 use crate::error::check_code;
 use crate::link::Link;
 use crate::options::ClientOptions;
-use crate::{Error, Kind};
 
 /// The version of Hello that carries a login step.
 const LOGIN_VERSION: u16 = 2;
@@ -91,13 +91,7 @@ async fn log_in(
     while let Some(token) = exchange.next_message() {
         let request = LoginRequest { mechanism: mechanism.to_owned(), token: token.to_vec() };
         let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
-        let reply = match link.call(time_limit, Api::Hello, LOGIN_VERSION, encode_request).await {
-            // The broker is too old to support logins.
-            Err(error) if error.kind == Kind::Broker(ErrorCode::UNSUPPORTED_VERSION) => {
-                return Err(exchange.no_sasl_error().into());
-            }
-            reply => reply?,
-        };
+        let reply = link.call(time_limit, Api::Hello, LOGIN_VERSION, encode_request).await?;
 
         let response = reply.meta.read::<LoginResponse>()?;
         match ErrorCode(response.error.to_native()) {

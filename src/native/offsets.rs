@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
-use corelog_wire::native::v1::{
-    ArchivedListedPart, ListOffsetsPart, ListOffsetsRequest, ListOffsetsResponse,
-};
+use corelog_wire::native::v1::ListOffsetsPart;
 use corelog_wire::native::{Api, encode, v2};
 
 use crate::client::TopicQuery;
@@ -158,30 +156,17 @@ impl Client {
         }
 
         for (leader, parts) in by_leader {
-            let request = ListOffsetsRequest { parts };
+            let request = v2::ListOffsetsRequest { isolation: isolation.wire_value(), parts };
             let connection = self.pooled_connection(leader).await?;
-            let version = connection.hello().version(Api::ListOffsets)?;
-            let encode_request = |correlation| match version {
-                1 => encode(correlation, 0, &request, Vec::new()),
-                _ => {
-                    let request = v2::ListOffsetsRequest {
-                        isolation: isolation.wire_value(),
-                        parts: request.parts.clone(),
-                    };
-                    encode(correlation, 0, &request, Vec::new())
-                }
-            };
+            let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
 
             let reply = connection.call(Api::ListOffsets, encode_request).await?;
-            let parts: &[ArchivedListedPart] = match version {
-                1 => &reply.meta.read::<ListOffsetsResponse>()?.parts,
-                _ => &reply.meta.read::<v2::ListOffsetsResponse>()?.parts,
-            };
+            let parts = &reply.meta.read::<v2::ListOffsetsResponse>()?.parts;
             if parts.len() != request.parts.len() {
                 return Err(partition_mismatch_error());
             }
 
-            for (requested, listed) in request.parts.iter().zip(parts) {
+            for (requested, listed) in request.parts.iter().zip(parts.iter()) {
                 check_code(listed.error.to_native(), "", || {
                     format!("look up offsets of '{}'/{}", topic.name, requested.partition)
                 })?;

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_connect::Security;
-use corelog_wire::native::{Api, ApiRange};
 
 use crate::counters::Totals;
-use crate::hello::supported_versions;
 
 /// The timeouts and limits of a client, and of its producers and consumers. [`Builder`] describes
 /// them.
@@ -28,8 +26,6 @@ pub(crate) struct ClientOptions {
     pub metadata_age_max: Duration,
     /// The largest payload that the client accepts in one frame.
     pub payload_bytes_max: u32,
-    /// The API versions that the client offers in its Hello.
-    pub api_ranges: Vec<ApiRange>,
     pub security: Security,
     /// The counters that the client and its connections update.
     pub totals: Arc<Totals>,
@@ -62,7 +58,6 @@ impl Builder {
                 keep_alive: Duration::from_secs(10),
                 metadata_age_max: Duration::from_secs(60),
                 payload_bytes_max: 256 << 20,
-                api_ranges: Api::ALL.into_iter().map(supported_versions).collect(),
                 security: Security::plaintext(),
                 totals: Arc::default(),
             },
@@ -133,17 +128,10 @@ impl Builder {
         self
     }
 
-    /// Sets how often producers and consumers check for new partitions; 60 s by default. Brokers
-    /// from 0.2.0 on push them at once.
+    /// Sets how often producers and consumers check for new partitions; 60 s by default. This is a
+    /// fallback, because the nodes push them at once.
     pub fn metadata_age_max(mut self, time: Duration) -> Self {
         self.options.metadata_age_max = time.min(DURATION_MAX);
-        self
-    }
-
-    /// Overrides the API versions that the client offers, to test version negotiation.
-    #[doc(hidden)]
-    pub fn ranges(mut self, ranges: Vec<ApiRange>) -> Self {
-        self.options.api_ranges = ranges;
         self
     }
 }

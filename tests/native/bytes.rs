@@ -9,7 +9,7 @@ use corelog_native::{Codec, Record};
 use corelog_wire::kafka::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use corelog_wire::native::{
     Api, FLAG_RESPONSE, FrameMeta, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader,
-    encode, v1,
+    encode, v1, v2,
 };
 
 use crate::{Broker, TOPIC};
@@ -60,7 +60,7 @@ fn over_native(address: &str, topic: [u8; 16]) -> Vec<u8> {
     let ranges = Api::ALL.into_iter().map(Api::range).map(|range| v1::ApiVersionRange {
         api: range.api,
         min: range.min,
-        max: 1,
+        max: range.max,
     });
     let hello = v1::HelloRequest {
         client: "test".into(),
@@ -76,15 +76,16 @@ fn over_native(address: &str, topic: [u8; 16]) -> Vec<u8> {
         offset: 0,
         bytes_max: BYTES_MAX.unsigned_abs(),
     };
-    let fetch = v1::FetchRequest {
+    let fetch = v2::FetchRequest {
         wait_max_ms: 0,
         bytes_min: 1,
         bytes_max: BYTES_MAX.unsigned_abs(),
+        isolation: v2::READ_UNCOMMITTED,
         parts: vec![part],
     };
 
     let (meta, payload) = exchange(&mut stream, encode(2, 0, &fetch, vec![]).unwrap());
-    let response = meta.read::<v1::FetchResponse>().unwrap();
+    let response = meta.read::<v2::FetchResponse>().unwrap();
     assert_eq!(response.parts[0].error, 0);
     payload
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_faults::ClusterSecurity;
-use corelog_native::{Api, ApiRange, Client, Kind, NewTopic, PartitionIndex, Record, Security};
+use corelog_native::{Client, Kind, NewTopic, PartitionIndex, Record, Security};
 
 use crate::ledger::CheckedTraffic;
 use crate::nodes::{NativeCluster, create_test_topic, leaders, node_id, until, with_timeout};
@@ -141,27 +141,6 @@ async fn a_failover_works_with_tls_and_logins() {
     }
 
     let client = builder(0).connect().await.unwrap();
-    create_test_topic(&client, 3, 3).await;
-    let traffic = CheckedTraffic::start(&client, 3).await;
-    traffic.until_progress("records on three nodes").await;
-
-    nodes.until_may_stop(0);
-    nodes.kill(0);
-    traffic.until_progress("records on two nodes").await;
-    traffic.check(&client).await;
-}
-
-/// As with nodes of 0.1: no addresses and no pushes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn version_1_of_metadata_is_enough_if_every_node_is_a_bootstrap_address() {
-    let mut nodes = NativeCluster::start();
-    // The consumer reads committed records, which the first version of Subscribe can't.
-    let first =
-        |api: Api| ApiRange { max: if api == Api::Subscribe { 2 } else { 1 }, ..api.range() };
-    let builder = Client::builder().ranges(Api::ALL.map(first).into());
-    let builder = (0..3).fold(builder, |all, at| all.bootstrap(nodes.native_address(at)));
-    let client = builder.connect().await.unwrap();
-
     create_test_topic(&client, 3, 3).await;
     let traffic = CheckedTraffic::start(&client, 3).await;
     traffic.until_progress("records on three nodes").await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_faults::ClusterSecurity;
 use corelog_native::{
-    Api, Client, Commit, ErrorCode, Event, GroupConsumerBuilder, Kind, Offset, Properties, Security,
+    Client, Commit, ErrorCode, Event, GroupConsumerBuilder, Kind, Offset, Properties, Security,
 };
 use serde_json::Value;
 
@@ -34,9 +34,7 @@ async fn build_says_what_is_wrong() {
 
     // A refusal that was tried again would outlast the test.
     let builder = broker.builder().retry_for(Duration::from_secs(3600));
-    let client = builder.clone().connect().await.unwrap();
-    let released = Api::ALL.into_iter().map(Api::range).collect();
-    let old = builder.ranges(released).connect().await.unwrap();
+    let client = builder.connect().await.unwrap();
 
     for (builder, kind) in [
         (client.group(GROUP), Kind::Invalid),
@@ -44,7 +42,6 @@ async fn build_says_what_is_wrong() {
         (member_builder(&client).commit(Commit::Every(Duration::ZERO)), Kind::Invalid),
         (member_builder(&client).pattern("("), Kind::Broker(ErrorCode::INVALID_REGULAR_EXPRESSION)),
         (member_builder(&client).assignor("best"), Kind::Broker(ErrorCode::UNSUPPORTED_ASSIGNOR)),
-        (member_builder(&old), Kind::Unsupported),
     ] {
         assert_eq!(refusal(builder).await, Some(kind));
     }

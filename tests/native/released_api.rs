@@ -8,11 +8,11 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
 use corelog_native::{
-    Ack, Acknowledged, Acks, Api, ApiRange, Builder, Bytes, Client, Codec, ConfigSource, Consumed,
-    Consumer, ConsumerBuilder, CoreId, Error, ErrorCode, Isolation, Kind, LeaderEpoch, Mismatch,
-    NewTopic, NodeId, Offset, OutOfRange, Partition, PartitionIndex, Position, Producer,
-    ProducerBuilder, Properties, Record, Security, SecurityError, TimestampMs, Topic, TopicConfig,
-    TopicDescription, TopicId, key_partition,
+    Ack, Acknowledged, Acks, Builder, Bytes, Client, Codec, ConfigSource, Consumed, Consumer,
+    ConsumerBuilder, CoreId, Error, ErrorCode, Isolation, Kind, LeaderEpoch, Mismatch, NewTopic,
+    NodeId, Offset, OutOfRange, Partition, PartitionIndex, Position, Producer, ProducerBuilder,
+    Properties, Record, Security, SecurityError, TimestampMs, Topic, TopicConfig, TopicDescription,
+    TopicId, key_partition,
 };
 
 use crate::nodes::{WAIT_MAX, with_timeout};
@@ -40,9 +40,9 @@ have!([Debug + UnwindSafe + RefUnwindSafe + Future<Output = Result<Acknowledged,
 have!([Clone + Eq + Debug + UnwindSafe + RefUnwindSafe]
     Consumed, NewTopic, Record, SecurityError, Topic, TopicConfig, TopicDescription);
 have!([Copy + Eq + Debug + UnwindSafe + RefUnwindSafe]
-    Acknowledged, Acks, ApiRange, Codec, ConfigSource, ErrorCode, Isolation, Kind, Mismatch, OutOfRange, Partition, Position);
+    Acknowledged, Acks, Codec, ConfigSource, ErrorCode, Isolation, Kind, Mismatch, OutOfRange, Partition, Position);
 have!([Copy + Ord + Hash + Debug + UnwindSafe + RefUnwindSafe]
-    Api, CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId);
+    CoreId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId);
 
 /// Compiles if the enum has these variants and no others.
 macro_rules! variants {
@@ -61,8 +61,6 @@ variants!(Codec: None, Gzip, Snappy, Lz4, Zstd);
 variants!(ConfigSource: Topic, Broker, AllBrokers, BrokerFile, Default, Other(i8::MIN..=i8::MAX));
 variants!(Kind: Connect, Disconnected, TimedOut, Protocol, Unsupported, Broker(ErrorCode(_)), Sequence, Record(_),
     Invalid, Closed);
-variants!(Api: Hello, Metadata, CreateTopic, DeleteTopic, InitProducer, Produce, Fetch, Subscribe, Credit, Unsubscribe,
-    ListOffsets, DescribeTopic);
 
 const _: fn(&[u8], i32) -> PartitionIndex = key_partition;
 const _: fn(&Client, String) -> ProducerBuilder = Client::producer;
@@ -76,21 +74,6 @@ const _: fn(&str) -> Result<Properties, SecurityError> = Properties::parse;
 const _: fn(&Error) -> Option<Mismatch> = Error::mismatch;
 const _: fn(&Error) -> bool = Error::is_retriable;
 const _: fn(Mismatch) -> &'static str = Mismatch::remedy;
-
-#[test]
-fn the_list_of_apis_is_frozen() {
-    const PRODUCE: (u16, ApiRange) = (Api::Produce.number(), Api::Produce.range());
-    assert_eq!((PRODUCE.0, PRODUCE.1.max), (6, 2));
-
-    let all: [Api; 12] = Api::ALL;
-    for ((api, known), max) in (1_u16..).zip(all).zip([2, 2, 1, 1, 1, 2, 2, 2, 1, 1, 2, 1]) {
-        assert_eq!((known as u16, Api::from_number(api)), (api, Some(known)));
-        assert_eq!(known.range(), ApiRange { api, min: 1, max });
-        let on_wire = corelog_wire::native::Api::from_number(api).unwrap();
-        assert_eq!(format!("{known:?}"), format!("{on_wire:?}"));
-    }
-    assert_eq!(Api::from_number(13), None);
-}
 
 #[tokio::test]
 async fn a_released_program_works() {
@@ -110,8 +93,7 @@ async fn program(address: String) -> Result<(), Error> {
         .retry_for(WAIT_MAX)
         .backoff(Duration::from_millis(5), Duration::from_millis(100))
         .keep_alive(WAIT_MAX)
-        .metadata_age_max(WAIT_MAX)
-        .ranges(Api::ALL.map(Api::range).into());
+        .metadata_age_max(WAIT_MAX);
     let client: Client = builder.connect().await?;
 
     let topic = NewTopic::new().partitions(1_i32).replicas(1_i16).config("retention.ms", "-1");

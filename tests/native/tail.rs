@@ -1,8 +1,8 @@
-//! Reading while it is written, from elsewhere, and in another version.
+//! Reading while it is written, and from elsewhere.
 
 use corelog_native::{
-    Api, ApiRange, Bytes, ConfigSource, ErrorCode, Kind, NewTopic, OutOfRange, PartitionIndex,
-    Position, Record, TimestampMs,
+    Bytes, ConfigSource, ErrorCode, Kind, NewTopic, OutOfRange, PartitionIndex, Position, Record,
+    TimestampMs,
 };
 
 use crate::{Broker, TOPIC};
@@ -104,51 +104,6 @@ async fn a_slow_reader_gets_all() {
             tokio::task::yield_now().await;
         }
     }
-}
-
-#[tokio::test]
-async fn clients_of_other_versions_work() {
-    let broker = Broker::start();
-    broker.client(1).await;
-
-    let ranges = |ahead: bool| {
-        let each = Api::ALL.into_iter().map(Api::range).map(move |range| ApiRange {
-            // Behind: as the first release was. Ahead: one that this broker does not have.
-            max: if ahead { range.max + 1 } else { 1 },
-            ..range
-        });
-        let mut ranges: Vec<ApiRange> = each.collect();
-        if ahead {
-            ranges.push(ApiRange { api: 999, min: 1, max: 7 });
-        }
-        ranges
-    };
-
-    for (n, ahead) in [false, true].into_iter().enumerate() {
-        let client = broker.builder().ranges(ranges(ahead)).connect().await.unwrap();
-        let producer = client.producer(TOPIC).build().await.unwrap();
-        let ack = producer.send(Record::new(n.to_string())).await.unwrap();
-        assert_eq!(ack.await.unwrap().offset.0, i64::try_from(n).unwrap());
-
-        // The first version of Subscribe doesn't report aborted transactions.
-        let mut consumer = client.consumer(TOPIC).start(Position::Earliest);
-        if !ahead {
-            consumer = consumer.isolation(corelog_native::Isolation::Uncommitted);
-        }
-        let mut consumer = consumer.build().await.unwrap();
-        assert_eq!(number(&consumer.next().await.unwrap()), 0);
-
-        let other = NewTopic::new().partitions(1).dry();
-        client.create_topic("other", other).await.unwrap();
-        let described = client.describe_topic(TOPIC).await.unwrap();
-        assert_eq!(described.config("durability"), Some("disk"));
-    }
-
-    // As brokers were before it could be asked.
-    let known = ranges(false).into_iter().filter(|range| range.api != Api::DescribeTopic.number());
-    let client = broker.builder().ranges(known.collect()).connect();
-    let refused = client.await.unwrap().describe_topic(TOPIC).await;
-    assert_eq!(refused.unwrap_err().kind, Kind::Unsupported);
 }
 
 /// A full buffer holds the sender back until the broker has written.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use corelog_connect::Security;
 use corelog_native::Client;
 use corelog_wire::native::v1::{ApiVersionRange, HelloRequest, HelloResponse};
-use corelog_wire::native::{Api, ApiRange, FrameMeta, NativeHeader, encode, negotiate_version};
+use corelog_wire::native::{Api, FrameMeta, NativeHeader, encode};
 
 use super::CLIENT_NAME;
 use crate::connection::login::LoginSession;
@@ -33,22 +33,12 @@ pub(super) async fn connect_client(
     Ok(builder.connect().await?)
 }
 
-/// Returns the versions of `api` that the benchmark can use.
-fn supported_versions(api: Api) -> ApiRange {
-    match api {
-        // Version 3 of Produce is only for transactions.
-        Api::Produce => ApiRange { max: 2, ..api.range() },
-        _ => api.range(),
-    }
-}
-
-/// Connects, logs in and exchanges Hello. Returns the connection and the negotiated version of
-/// `api`.
+/// Connects, logs in and exchanges Hello. A broker that lacks the version of a later request
+/// refuses that request: see [`response_meta`].
 pub(super) fn open_connection(
     address: &str,
-    api: Api,
     security: &Security,
-) -> Result<(FramedSocket, LoginSession, u16), Error> {
+) -> Result<(FramedSocket, LoginSession), Error> {
     let (mut socket, session) = LoginSession::open(address, Framing::Native, security)?;
     let frame = exchange_hello(&mut socket)?;
 
@@ -59,27 +49,14 @@ pub(super) fn open_connection(
         return Err(Error::new(ErrorKind::Refused, message));
     }
 
-    let mut ranges = response.ranges.iter().map(|range| ApiRange {
-        api: range.api.to_native(),
-        min: range.min.to_native(),
-        max: range.max.to_native(),
-    });
-    let broker_versions = ranges.find(|range| range.api == api.number());
-    let version = broker_versions
-        .and_then(|broker_versions| negotiate_version(supported_versions(api), broker_versions));
-    let version = version.ok_or_else(|| {
-        let message = format!("the broker and the benchmark have no version of {api:?} in common");
-        Error::new(ErrorKind::Protocol, message)
-    })?;
-
-    Ok((socket, session, version))
+    Ok((socket, session))
 }
 
 /// Sends Hello, and returns the location of the response in the input of `socket`.
 pub(super) fn exchange_hello(socket: &mut FramedSocket) -> Result<Range<usize>, Error> {
     socket.set_read_timeout(HELLO_TIMEOUT)?;
 
-    let ranges = Api::ALL.into_iter().map(supported_versions).map(|range| ApiVersionRange {
+    let ranges = Api::ALL.into_iter().map(Api::range).map(|range| ApiVersionRange {
         api: range.api,
         min: range.min,
         max: range.max,

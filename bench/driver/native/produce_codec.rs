@@ -7,7 +7,7 @@ use bytes::Bytes;
 use corelog_base::{Monotonic, PartitionIndex, crc32c};
 use corelog_connect::Security;
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::{Api, HEADER_BYTES, NativeHeader, encode, v1, v2};
+use corelog_wire::native::{Api, HEADER_BYTES, Message, NativeHeader, encode, v1, v2};
 
 use super::connection::{open_connection, response_meta};
 use super::discovery::LeaderCore;
@@ -28,8 +28,6 @@ const CHECKSUM_RANGE: std::ops::Range<usize> = 28..32;
 pub(crate) struct NativeProduceCodec {
     leader: LeaderCore,
     acks: Acks,
-    /// The negotiated version of Produce, or 0 before the connection is open.
-    version: u16,
     template: BatchTemplate,
     /// A pre-encoded request head per partition. Empty with compression, where the batch's length
     /// varies.
@@ -76,7 +74,6 @@ impl NativeProduceCodec {
         Self {
             leader,
             acks,
-            version: 0,
             template,
             heads: Vec::new(),
             next_partition: 0,
@@ -85,15 +82,12 @@ impl NativeProduceCodec {
         }
     }
 
-    /// Connects to the leader and negotiates the version. Pre-encodes the requests if the batch has
-    /// a fixed length.
+    /// Connects to the leader. Pre-encodes the requests if the batch has a fixed length.
     pub(crate) fn connect(
         &mut self,
         security: &Security,
     ) -> Result<(FramedSocket, LoginSession), Error> {
-        let (socket, session, version) =
-            open_connection(&self.leader.address, Api::Produce, security)?;
-        self.version = version;
+        let (socket, session) = open_connection(&self.leader.address, security)?;
 
         if let Some(bytes) = self.template.fixed_bytes() {
             let batch = Bytes::from(vec![0; bytes]);
@@ -122,17 +116,13 @@ impl NativeProduceCodec {
             position: 0,
             bytes: bytes.map_err(|_| Error::usage("a batch has at most 64 MiB"))?,
         };
-        let request = v1::ProduceRequest {
+        let request = v2::ProduceRequest {
             acks: self.acks.wire_value(),
             timeout_ms: PRODUCE_TIMEOUT_MS,
             parts: vec![part],
         };
 
-        let batch = vec![batch];
-        Ok(match self.version {
-            1 => encode(correlation_id, 0, &request, batch)?,
-            _ => encode(correlation_id, 0, &v2::ProduceRequest::from(request), batch)?,
-        })
+        Ok(encode(correlation_id, 0, &request, vec![batch])?)
     }
 
     /// Queues a Produce request for the next partition, with the `intended` start time in its
@@ -176,18 +166,9 @@ impl NativeProduceCodec {
         };
         self.in_flight.remove(index);
 
-        let meta = response_meta(frame, Api::Produce, self.version)?;
-        let error = match header.version {
-            1 => {
-                let response = meta.read::<v1::ProduceResponse>()?;
-                response.parts.first().map(|part| part.error.to_native())
-            }
-            2 => {
-                let response = meta.read::<v2::ProduceResponse>()?;
-                response.parts.first().map(|part| part.error.to_native())
-            }
-            _ => None,
-        };
+        let meta = response_meta(frame, Api::Produce, v2::ProduceResponse::VERSION)?;
+        let response = meta.read::<v2::ProduceResponse>()?;
+        let error = response.parts.first().map(|part| part.error.to_native());
 
         match error.map(ErrorCode) {
             Some(ErrorCode::NONE) => Ok((index, ProduceOutcome::Acknowledged)),
@@ -210,7 +191,7 @@ mod tests {
         let request = |correlation_id| {
             let part = v1::ProducePart { topic: [3; 16], partition: 2, position: 0, bytes: 5 };
             let request =
-                v1::ProduceRequest { acks: -1, timeout_ms: PRODUCE_TIMEOUT_MS, parts: vec![part] };
+                v2::ProduceRequest { acks: -1, timeout_ms: PRODUCE_TIMEOUT_MS, parts: vec![part] };
             encode(correlation_id, 0, &request, vec![Bytes::from_static(b"batch")]).unwrap()
         };
 

@@ -7,8 +7,9 @@ use corelog_base::{Monotonic, Offset};
 use corelog_connect::Security;
 use corelog_record::iter_batches;
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::{CreditRequest, FetchPart, SubscribeRequest, SubscribeResponse};
-use corelog_wire::native::{Api, PayloadRange, check_payload_ranges, encode};
+use corelog_wire::native::v1::{CreditRequest, FetchPart};
+use corelog_wire::native::v2::{READ_UNCOMMITTED, SubscribeRequest, SubscribeResponse};
+use corelog_wire::native::{Api, Message, PayloadRange, check_payload_ranges, encode};
 
 use super::connection::{open_connection, response_meta, send_frame};
 use super::discovery::LeaderCore;
@@ -66,7 +67,7 @@ impl SubscriptionReader {
         security: &Security,
         reads_history: bool,
     ) -> Result<Self, Error> {
-        let (mut socket, session, _) = open_connection(&leader.address, Api::Subscribe, security)?;
+        let (mut socket, session) = open_connection(&leader.address, security)?;
         socket.set_read_timeout(POLL_TIMEOUT)?;
 
         let starts = leader.partitions.iter().map(|span| SubscriptionProgress {
@@ -85,6 +86,7 @@ impl SubscriptionReader {
         let request = SubscribeRequest {
             credit_bytes: CREDIT_BYTES,
             bytes_max: FRAME_BYTES_MAX,
+            isolation: READ_UNCOMMITTED,
             parts: parts.collect(),
         };
         send_frame(&mut socket, encode(SUBSCRIPTION_ID, 0, &request, Vec::new())?)?;
@@ -135,7 +137,7 @@ impl SubscriptionReader {
         };
 
         let frame = self.socket.bytes(frame);
-        let meta = response_meta(frame, Api::Subscribe, 1)?;
+        let meta = response_meta(frame, Api::Subscribe, SubscribeResponse::VERSION)?;
         let header = *meta.header();
         let response = meta.read::<SubscribeResponse>()?;
         check_subscription_error(response.error.to_native())?;

@@ -49,8 +49,7 @@ impl LoginProtocol for NativeLogin {
 fn login_required_response() -> HelloResponse {
     HelloResponse {
         error: ErrorCode::SASL_AUTHENTICATION_FAILED.0,
-        message: "this listener requires a login: give the client credentials (corelog-native has them since 0.2.0)"
-            .into(),
+        message: "this listener requires a login: give the client credentials".into(),
         node: -1,
         cluster: [0; 16],
         ranges: supported_versions(),

@@ -166,13 +166,10 @@ impl RequestService for NativeService {
         }
 
         let request = match (api, call.header.version) {
-            (Some(Api::Produce), 1) => produce::start::<produce::V1>(call),
             (Some(Api::Produce), 2) => produce::start::<produce::V2>(call),
             (Some(Api::Produce), 3) => produce::start::<produce::V3>(call),
-            (Some(Api::Fetch), 1) => whole!(call, fetch::handle_v1),
-            (Some(Api::Fetch), 2) => whole!(call, fetch::handle_v2),
-            (Some(Api::ListOffsets), 1) => whole!(call, list_offsets::handle_v1),
-            (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle_v2),
+            (Some(Api::Fetch), 2) => whole!(call, fetch::handle),
+            (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle),
             (Some(Api::Hello), 1) => whole!(call, hello::handle),
             (Some(Api::Hello), 2) => whole!(call, hello::handle_unexpected_login),
             (Some(Api::Metadata), 1) => whole!(call, metadata::handle_v1),

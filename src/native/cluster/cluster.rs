@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use corelog_base::{ColdSort, CoreId, NodeId, entropy};
-use corelog_wire::native::Api;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -43,12 +42,9 @@ struct ClusterState {
 struct HomeNode {
     node: NodeId,
     cluster_id: [u8; 16],
-    /// Whether its Metadata responses include the addresses of the other nodes.
-    lists_nodes: bool,
 }
 
 /// The destination of a new connection: a known node, or a bootstrap address.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum ConnectTarget {
     Node(NodeId),
     Bootstrap(String),
@@ -125,28 +121,17 @@ impl ClusterView {
             .into_iter()
             .partition(|node| state.home.is_some_and(|home| home.node == *node));
 
-        let targets = others.into_iter().map(ConnectTarget::Node).chain(self.bootstrap_targets());
+        let bootstrap = self.options.bootstrap.iter().cloned().map(ConnectTarget::Bootstrap);
+        let targets = others.into_iter().map(ConnectTarget::Node).chain(bootstrap);
         targets.chain(last.into_iter().map(ConnectTarget::Node)).collect()
     }
 
     /// Returns the nodes that may push metadata to this client, the home node first.
-    ///
-    /// If no node lists the others, the bootstrap addresses are included: each node reports its own
-    /// address in its Hello.
-    pub(super) fn watch_candidates(&self) -> Vec<ConnectTarget> {
+    pub(super) fn watch_candidates(&self) -> Vec<NodeId> {
         let state = self.lock_state();
         let mut nodes = rotate_randomly(state.nodes.usable_nodes());
         nodes.cold_sort_by_key(|node| state.home.is_none_or(|home| home.node != *node));
-
-        let has_node_list =
-            state.nodes.has_member_list() || state.home.is_some_and(|home| home.lists_nodes);
-        let needs_bootstrap = !has_node_list && self.options.bootstrap.len() > 1;
-        let bootstrap = self.bootstrap_targets().filter(|_| needs_bootstrap);
-        nodes.into_iter().map(ConnectTarget::Node).chain(bootstrap).collect()
-    }
-
-    fn bootstrap_targets(&self) -> impl Iterator<Item = ConnectTarget> {
-        self.options.bootstrap.iter().cloned().map(ConnectTarget::Bootstrap)
+        nodes
     }
 
     /// Opens a new connection to a core. Fails if another node responds there, or if the node goes
@@ -198,7 +183,7 @@ impl ClusterView {
 
     /// Records a new connection, and the addresses from its Hello. Returns false, and records
     /// nothing, if the node belongs to another cluster.
-    pub(super) fn register_connection(&self, connection: &Connection) -> bool {
+    fn register_connection(&self, connection: &Connection) -> bool {
         let hello = connection.hello();
         let mut is_same_cluster = false;
         self.update(|state| {
@@ -218,11 +203,7 @@ impl ClusterView {
     /// address led there, and no node of the previous cluster responded first.
     pub(super) fn set_home(&self, connection: &Connection) {
         let hello = connection.hello();
-        let home = HomeNode {
-            node: hello.node,
-            cluster_id: hello.cluster_id,
-            lists_nodes: hello.version(Api::Metadata).is_ok_and(|version| version > 1),
-        };
+        let home = HomeNode { node: hello.node, cluster_id: hello.cluster_id };
 
         let mut state = self.lock_state();
         let previous = state.home.replace(home);

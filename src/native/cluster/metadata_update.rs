@@ -1,7 +1,7 @@
-//! Decodes a Metadata response of either version, or a frame of a metadata watch.
+//! Decodes a Metadata response, or a frame of a metadata watch.
 
 use corelog_base::NodeId;
-use corelog_wire::native::{v1, v2};
+use corelog_wire::native::v2;
 
 use super::nodes::ListedNode;
 use super::routes::TopicMetadata;
@@ -12,7 +12,7 @@ use crate::topics::Topic;
 
 /// The nodes and topics of one Metadata response, or of one frame that a node has pushed.
 pub(crate) struct MetadataUpdate {
-    /// The cluster's nodes. Empty in version 1, and in a pushed frame if no node has changed.
+    /// The cluster's nodes. Empty in a pushed frame if no node has changed.
     pub(super) nodes: Vec<ListedNode>,
     pub topics: Vec<TopicMetadata>,
 }
@@ -25,23 +25,6 @@ impl MetadataUpdate {
     /// If the broker has rejected the whole request.
     pub(crate) fn decode(reply: &Reply, address: &str) -> Result<Self, Error> {
         let context = || format!("request metadata from {address}");
-        if reply.meta.header().version == 1 {
-            let response = reply.meta.read::<v1::MetadataResponse>()?;
-            check_code(response.error.to_native(), &response.message, context)?;
-
-            let topics = response.topics.iter().map(|topic| TopicMetadata {
-                topic: Topic::from_response(
-                    &topic.name,
-                    topic.id,
-                    topic.error.into(),
-                    &topic.partitions,
-                ),
-                generation: None,
-                is_complete: true,
-            });
-            return Ok(Self { nodes: Vec::new(), topics: topics.collect() });
-        }
-
         let response = reply.meta.read::<v2::MetadataResponse>()?;
         check_code(response.error.to_native(), &response.message, context)?;
 
@@ -52,7 +35,7 @@ impl MetadataUpdate {
                 topic.error.into(),
                 &topic.partitions,
             ),
-            generation: Some(topic.generation.to_native()),
+            generation: topic.generation.to_native(),
             is_complete: u32::try_from(topic.partitions.len()) == Ok(topic.partition_count.into()),
         });
         Ok(Self {

@@ -1,8 +1,8 @@
 //! A client's view of its cluster, and how that view stays up to date.
 //!
 //! Up to three nodes push their changes (`watcher.rs`). `routes.rs` merges their reports on the
-//! topics that producers and consumers watch, and `nodes.rs` their reports on each other. A broker
-//! older than 0.2.0 pushes nothing, so the client requests metadata after each failure.
+//! topics that producers and consumers watch, and `nodes.rs` their reports on each other. While no
+//! node pushes, the client requests metadata after each failure.
 //!
 //! Nothing here decides whether a record is written or read twice. A wrong route only costs an
 //! error response and a retry.

@@ -25,8 +25,7 @@ pub(super) struct NodeTable {
     /// Each node's address, from Metadata and from the Hello of each connection. Entries are never
     /// removed, because a list that lacks a node may be outdated.
     listeners: BTreeMap<NodeId, ListenerAddress>,
-    /// The nodes of the latest Metadata response. `None` while only nodes older than 0.2.0 have
-    /// responded.
+    /// The nodes of the latest Metadata response. `None` before the first one.
     members: Option<BTreeSet<NodeId>>,
     /// The nodes that are down, according to each node that pushes to this client.
     down_reports: BTreeMap<NodeId, BTreeSet<NodeId>>,
@@ -84,11 +83,6 @@ impl NodeTable {
         !self.down_reports.is_empty()
     }
 
-    /// Returns whether any response has listed the cluster's nodes.
-    pub(super) fn has_member_list(&self) -> bool {
-        self.members.is_some()
-    }
-
     /// Returns the nodes that all other reporting nodes consider down.
     ///
     /// A single reporter may only have lost its own link. A node's report on itself is ignored,
@@ -127,7 +121,7 @@ impl NodeTable {
     ///
     /// # Errors
     /// If the address is not known. The error is retriable: the node may be restarted with a
-    /// listener, or be upgraded.
+    /// listener.
     pub(super) fn address(&self, LeaderCore { node, core }: LeaderCore) -> Result<String, Error> {
         let context = match self.listeners.get(&node) {
             Some(listener) if listener.ports.is_empty() => {
@@ -138,13 +132,7 @@ impl NodeTable {
                 // The route is older than the node's last start.
                 None => format!("core {core} of node {node} has no port"),
             },
-            None if self.has_member_list() => {
-                format!("the address of node {node} is not known yet")
-            }
-            None => format!(
-                "the address of node {node} is not known: brokers before 0.2.0 don't report it, \
-                 so give every node as a bootstrap address"
-            ),
+            None => format!("the address of node {node} is not known yet"),
         };
 
         Err(Error::new(Kind::Broker(ErrorCode::LEADER_NOT_AVAILABLE), context))
@@ -203,7 +191,7 @@ mod tests {
         };
 
         let mut nodes = NodeTable::default();
-        check(&nodes, 1, 0, "give every node as a bootstrap address");
+        check(&nodes, 1, 0, "not known yet");
 
         nodes.record_members(&node_list(&[]));
         check(&nodes, 1, 1, "a:11");

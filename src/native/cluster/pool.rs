@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use corelog_base::CoreId;
-use corelog_wire::native::Api;
-use tokio::task::JoinSet;
-
-use super::cluster::{ClusterView, ConnectTarget};
+use super::cluster::ClusterView;
 use crate::Error;
 use crate::connection::Connection;
 use crate::topics::LeaderCore;
@@ -33,33 +29,5 @@ impl ConnectionPool {
         };
         let slot = self.0.slot(leader);
         slot.get_or_open(is_usable, || cluster.connect_to_core(leader)).await
-    }
-
-    /// Returns a connection to the first node that responds and supports `api`. All nodes are tried
-    /// concurrently, because one may hang.
-    pub(crate) async fn any_supporting(
-        &self,
-        cluster: &Arc<ClusterView>,
-        api: Api,
-    ) -> Option<Connection> {
-        let mut attempts = JoinSet::new();
-        for target in cluster.home_candidates() {
-            if let ConnectTarget::Node(node) = target {
-                let pool = self.clone();
-                let shared = Arc::clone(cluster);
-                let core = CoreId(0);
-                let attempt = async move { pool.get(&shared, LeaderCore { node, core }).await };
-                attempts.spawn_on(attempt, &cluster.runtime);
-            }
-        }
-
-        while let Some(finished) = attempts.join_next().await {
-            if let Ok(Ok(connection)) = finished
-                && connection.hello().version(api).is_ok()
-            {
-                return Some(connection);
-            }
-        }
-        None
     }
 }

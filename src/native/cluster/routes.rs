@@ -20,9 +20,8 @@ const PUSH_WAIT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) struct TopicMetadata {
     pub topic: Topic,
-    /// Orders topics of the same name: higher if created later. `None` from a broker older than
-    /// 0.2.0.
-    pub(super) generation: Option<u64>,
+    /// Orders topics of the same name: higher if created later.
+    pub(super) generation: u64,
     /// Whether all partitions are listed, and not only those that have changed.
     pub(super) is_complete: bool,
 }
@@ -42,7 +41,7 @@ struct TopicRoutes {
     /// Holds the current routes, and publishes each change to the handles.
     topic: watch::Sender<Topic>,
     /// The creation order of the current topic. See [`TopicMetadata::generation`].
-    generation: Option<u64>,
+    generation: u64,
     /// Whether a node pushes this topic's changes. If not, the next response is accepted whatever
     /// its epochs, because all nodes may have been restored from a backup meanwhile.
     is_pushed: bool,
@@ -126,7 +125,7 @@ impl RouteTable {
     /// cluster.
     pub(super) fn reset_for_new_cluster(&mut self) {
         self.mark_unpushed();
-        self.topics.values_mut().for_each(|entry| entry.generation = None);
+        self.topics.values_mut().for_each(|entry| entry.generation = 0);
     }
 
     /// Returns whether a caller that suspects stale routes should request metadata now.
@@ -157,7 +156,7 @@ impl TopicRoutes {
             return self.replace_if_newer(metadata);
         }
 
-        self.generation = self.generation.or(metadata.generation);
+        self.generation = metadata.generation;
         self.topic.send_if_modified(|current| {
             let partitions = metadata.topic.partitions.iter();
             let changed =
@@ -170,14 +169,9 @@ impl TopicRoutes {
     /// Replaces the topic by one with the same name and another id, if that one is newer, complete
     /// and valid.
     fn replace_if_newer(&mut self, metadata: &TopicMetadata) {
-        let is_newer = match (metadata.generation, self.generation) {
-            // Two topics have the same generation only if the cluster was restored from a backup in
-            // between.
-            (Some(reported), Some(current)) => reported >= current,
-            (None, _) => !self.is_pushed,
-            (Some(_), None) => true,
-        };
-
+        // Two topics have the same generation only if the cluster was restored from a backup in
+        // between.
+        let is_newer = metadata.generation >= self.generation;
         if is_newer && metadata.is_complete && metadata.topic.validate().is_ok() {
             self.generation = metadata.generation;
             self.topic.send_replace(metadata.topic.clone());

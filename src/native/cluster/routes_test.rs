@@ -18,7 +18,7 @@ fn complete(generation: u8, rows: &[PartitionRow]) -> TopicMetadata {
     });
     topic.partitions = partitions.collect();
 
-    TopicMetadata { topic, generation: Some(generation.into()), is_complete: true }
+    TopicMetadata { topic, generation: generation.into(), is_complete: true }
 }
 
 /// Returns a report of only the changed partitions.
@@ -97,7 +97,7 @@ fn a_restored_cluster_may_push_before_it_has_elected() {
 
 #[test]
 fn a_restored_cluster_may_give_a_generation_again() {
-    let again = TopicMetadata { generation: Some(2), ..complete(7, &[(0, 2, 1)]) };
+    let again = TopicMetadata { generation: 2, ..complete(7, &[(0, 2, 1)]) };
     check(&again, Some(again.clone()));
 }
 

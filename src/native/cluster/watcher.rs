@@ -13,7 +13,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::cluster::{ClusterView, ConnectTarget};
+use super::cluster::ClusterView;
 use super::home::HomeConnection;
 use super::metadata_update::MetadataUpdate;
 use crate::connection::Connection;
@@ -53,36 +53,34 @@ async fn maintain_watches(home: HomeConnection) {
     let cluster = &home.cluster;
     let mut changes = cluster.subscribe_changes();
     let mut attempts = JoinSet::new();
-    let mut running: BTreeSet<ConnectTarget> = BTreeSet::new();
-    let mut paused: BTreeMap<ConnectTarget, (JitteredBackoff, Instant)> = BTreeMap::new();
+    let mut running: BTreeSet<NodeId> = BTreeSet::new();
+    let mut paused: BTreeMap<NodeId, (JitteredBackoff, Instant)> = BTreeMap::new();
 
     loop {
         let candidates = cluster.watch_candidates();
         let now = Instant::now();
         // Forget the pause of a node that is down, so that it is tried as soon as it is back.
-        paused.retain(|target, _| candidates.contains(target));
+        paused.retain(|node, _| candidates.contains(node));
 
-        for target in candidates {
-            let watches = running.iter().filter(|t| matches!(t, ConnectTarget::Node(_)));
-            let may_start =
-                matches!(target, ConnectTarget::Bootstrap(_)) || watches.count() < WATCHES_MAX;
-            let is_paused = paused.get(&target).is_some_and(|(_, until)| *until > now);
-            if may_start && !is_paused && running.insert(target.clone()) {
-                attempts.spawn(watch_target(home.clone(), target));
+        for node in candidates {
+            let may_start = running.len() < WATCHES_MAX;
+            let is_paused = paused.get(&node).is_some_and(|(_, until)| *until > now);
+            if may_start && !is_paused && running.insert(node) {
+                attempts.spawn(run_watch(home.clone(), node));
             }
         }
 
         let next_retry =
             paused.values().map(|(_, until)| *until).filter(|until| *until > now).min();
         tokio::select! {
-            Some(Ok(EndedWatch { target, started_at, is_retriable })) = attempts.join_next() => {
-                running.remove(&target);
+            Some(Ok(EndedWatch { node, started_at, is_retriable })) = attempts.join_next() => {
+                running.remove(&node);
                 let new_pauses = || JitteredBackoff::new(cluster.options.backoff_min, RETRY_PAUSE_MAX, entropy());
                 // After a watch that lasted a while, the back-off starts again from its minimum.
-                let last = paused.remove(&target).filter(|_| started_at.elapsed() < RETRY_PAUSE_MAX);
+                let last = paused.remove(&node).filter(|_| started_at.elapsed() < RETRY_PAUSE_MAX);
                 let mut pauses = last.map_or_else(new_pauses, |(pauses, _)| pauses);
                 let pause = if is_retriable { pauses.next_delay() } else { PERMANENT_ERROR_PAUSE };
-                paused.insert(target, (pauses, Instant::now() + pause));
+                paused.insert(node, (pauses, Instant::now() + pause));
             }
             _ = changes.changed() => {}
             () = sleep_until(next_retry.unwrap_or(now)), if next_retry.is_some() => {}
@@ -90,30 +88,22 @@ async fn maintain_watches(home: HomeConnection) {
     }
 }
 
-/// The outcome of a watch on a node, or of a Hello to a bootstrap address.
+/// The outcome of a watch on a node.
 struct EndedWatch {
-    target: ConnectTarget,
+    node: NodeId,
     started_at: Instant,
     /// Whether it ended with a transient error, so that an early retry may succeed.
     is_retriable: bool,
 }
 
-/// Watches a node until that fails. For a bootstrap address, only connects to learn which node
-/// listens there.
-async fn watch_target(home: HomeConnection, target: ConnectTarget) -> EndedWatch {
-    let cluster = &home.cluster;
+/// Watches a node until that fails.
+async fn run_watch(home: HomeConnection, node: NodeId) -> EndedWatch {
     let started_at = Instant::now();
-    let error = match &target {
-        ConnectTarget::Node(node) => watch_node(&home, *node).await.err(),
-        ConnectTarget::Bootstrap(address) => {
-            let opened = cluster.connect_to_address(address).await;
-            opened.map(|connection| cluster.register_connection(&connection)).err()
-        }
-    };
+    let Err(error) = watch_node(&home, node).await;
 
     // "Too many subscriptions" clears once the broker has read the earlier Unsubscribe requests.
-    let is_retriable = |error: Error| error.is_retriable() || error.is_too_many_subscriptions();
-    EndedWatch { is_retriable: error.is_some_and(is_retriable), target, started_at }
+    let is_retriable = error.is_retriable() || error.is_too_many_subscriptions();
+    EndedWatch { node, started_at, is_retriable }
 }
 
 /// A metadata watch on one node. Dropping it unsubscribes, so an aborted task cleans up too.
@@ -130,9 +120,7 @@ async fn watch_node(home: &HomeConnection, node: NodeId) -> Result<Infallible, E
         Some(shared) => shared,
         None => home.cluster.connect_to_node(node).await?,
     };
-    if connection.hello().version(Api::Metadata)? < 2 {
-        return Err(Error::new(Kind::Unsupported, "the broker is too old to push metadata"));
-    }
+    connection.hello().version(Api::Metadata)?;
 
     let mut watch = NodeWatch { cluster: &home.cluster, connection, subscription_id: None };
     loop {

@@ -7,11 +7,12 @@ use bytes::Bytes;
 use corelog_base::{Offset, PartitionIndex, Random, TimestampMs};
 use corelog_record::{BatchBuilder, Codec};
 use corelog_wire::kafka::ErrorCode;
+use corelog_wire::native::Api;
 
 use super::source::{PartitionScope, TopicReadPlan};
-use super::{Consumed, Consumer, ConsumerBuilder, ConsumerEngine, ConsumerOptions, OutOfRange};
+use super::{Consumed, Consumer, ConsumerEngine, ConsumerOptions, OutOfRange};
 use crate::testing::{FakeBroker, TOPIC, lock, soon};
-use crate::{Client, Isolation, Kind, Position, Record, TopicPartition};
+use crate::{Client, Kind, Position, Record, TopicPartition};
 
 const ZERO: PartitionIndex = PartitionIndex(0);
 
@@ -40,13 +41,8 @@ fn number(record: &Consumed) -> i64 {
     text.parse().unwrap()
 }
 
-/// The fake broker has only version 1 of Subscribe, which reports no aborted transactions.
-fn consumer_builder(client: &Client) -> ConsumerBuilder {
-    client.consumer(TOPIC).isolation(Isolation::Uncommitted)
-}
-
 async fn consumer(client: &Client, start: Position) -> Consumer {
-    consumer_builder(client).start(start).build().await.unwrap()
+    client.consumer(TOPIC).start(start).build().await.unwrap()
 }
 
 #[tokio::test]
@@ -73,7 +69,7 @@ async fn everything_comes_once_and_in_order() {
     assert_eq!(consumer.high_watermark(ZERO), Some(Offset(100)));
 
     // Later records arrive too, and a second consumer resumes at the first one's positions.
-    let later = consumer_builder(&client).positions(positions);
+    let later = client.consumer(TOPIC).positions(positions);
     let mut later = later.build().await.unwrap();
     write(&client, 300..303, 3).await;
 
@@ -108,13 +104,17 @@ async fn a_dropped_topic_resumes_if_it_comes_back() {
 }
 
 #[tokio::test]
-async fn a_broker_that_reports_no_aborted_transactions_is_refused_by_default() {
+async fn a_broker_that_reports_no_aborted_transactions_is_refused() {
     let fake = FakeBroker::start(1, 1).await;
+    fake.change(|state| {
+        let subscribe = state.ranges.iter_mut().find(|range| range.api == Api::Subscribe.number());
+        subscribe.unwrap().max = 1;
+    });
     let mut consumer = fake.client().await.consumer(TOPIC).build().await.unwrap();
 
     let error = soon(consumer.next()).await.unwrap_err();
     assert_eq!(error.kind, Kind::Unsupported);
-    assert!(error.context.contains("Isolation::Uncommitted"), "{error}");
+    assert!(error.context.contains("upgrade corelog on that node"), "{error}");
 }
 
 #[tokio::test]
@@ -189,7 +189,7 @@ async fn a_seek_counts_though_an_offset_is_being_looked_up() {
     write(&client, 0..300, 1).await;
 
     fake.change(|state| state.holds_lookups = true);
-    let builder = consumer_builder(&client).out_of_range(OutOfRange::Latest);
+    let builder = client.consumer(TOPIC).out_of_range(OutOfRange::Latest);
     let builder = builder.positions(BTreeMap::from([(ZERO, Offset(5000))]));
     let mut consumer = builder.build().await.unwrap();
     tokio::select! {
@@ -236,7 +236,7 @@ async fn it_goes_on_where_it_was() {
         let client = fake.client().await;
         write(&client, 0..400, 2).await;
 
-        let builder = consumer_builder(&client).start(Position::Earliest);
+        let builder = client.consumer(TOPIC).start(Position::Earliest);
         let mut consumer = builder.buffer_bytes(1500).build().await.unwrap();
         let mut last = [-1; 2];
 
@@ -270,7 +270,7 @@ async fn what_is_not_read_is_not_sent() {
     }
     soon(producer.flush()).await;
 
-    let builder = consumer_builder(&client).start(Position::Earliest);
+    let builder = client.consumer(TOPIC).start(Position::Earliest);
     let mut consumer = builder.buffer_bytes(20_000).build().await.unwrap();
     next(&mut consumer).await;
     fake.wait_until(|state| state.sent_bytes >= 20_000).await;
@@ -296,7 +296,7 @@ async fn a_deleted_offset_is_reported_or_skipped() {
     write(&client, 0..300, 1).await;
     fake.truncate_front(0, 200);
 
-    let from = |n| consumer_builder(&client).positions(BTreeMap::from([(ZERO, Offset(n))]));
+    let from = |n| client.consumer(TOPIC).positions(BTreeMap::from([(ZERO, Offset(n))]));
 
     let mut consumer = from(5).build().await.unwrap();
     for _ in 0..2 {

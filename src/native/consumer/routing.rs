@@ -255,7 +255,7 @@ impl ConsumerEngine {
     }
 
     /// Spawns a task that reports a topic's next change of routes. It also polls for new
-    /// partitions, because old brokers push nothing.
+    /// partitions, because the pushes may fail.
     pub(super) fn spawn_route_watcher(&mut self, name: Arc<str>) {
         let Some(source) = self.sources.get_mut(&name) else {
             return;

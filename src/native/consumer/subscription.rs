@@ -2,8 +2,9 @@
 
 use corelog_base::{Offset, ProducerId, TopicId};
 use corelog_record::AbortedFilter;
-use corelog_wire::native::v1::{self, FetchPart, SubscribeRequest};
-use corelog_wire::native::{Api, PayloadRange, check_payload_ranges, encode, v2};
+use corelog_wire::native::v1::FetchPart;
+use corelog_wire::native::v2::{ArchivedFetchedPart, SubscribeRequest, SubscribeResponse};
+use corelog_wire::native::{Api, Message, PayloadRange, check_payload_ranges, encode};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::buffered::BufferedBatches;
@@ -27,8 +28,6 @@ pub(super) struct Subscription {
     connection: Connection,
     /// The correlation id of the Subscribe request.
     id: u64,
-    /// The negotiated version of Subscribe.
-    version: u16,
     /// The number that tags this subscription's frames in the consumer's queue.
     pub generation: u64,
     /// The partitions in request order. Frames refer to them by index.
@@ -85,6 +84,7 @@ impl Subscription {
         let request = SubscribeRequest {
             credit_bytes: flow.credit_bytes,
             bytes_max,
+            isolation: isolation.wire_value(),
             parts: fetch_parts.collect(),
         };
 
@@ -93,27 +93,13 @@ impl Subscription {
             let _ = events.send(ConsumerEvent::Frame { generation, frame });
         };
 
-        let version = connection.hello().version(Api::Subscribe)?;
-        if version == 1 && isolation == Isolation::Committed {
-            let context = "the broker is too old to report which transactions were aborted: \
-                           upgrade it, or set `Isolation::Uncommitted`";
-            return Err(Error::new(Kind::Unsupported, context));
-        }
-
-        let encode_request = |correlation| match version {
-            1 => encode(correlation, 0, &request, Vec::new()),
-            _ => {
-                let mut request = v2::SubscribeRequest::from(request);
-                request.isolation = isolation.wire_value();
-                encode(correlation, 0, &request, Vec::new())
-            }
-        };
+        connection.hello().version(Api::Subscribe)?;
+        let encode_request = |correlation| encode(correlation, 0, &request, Vec::new());
         let id = connection.subscribe(encode_request, std::sync::Arc::new(on_frame))?;
 
         Ok(Self {
             connection,
             id,
-            version,
             generation,
             partitions: parts.iter().map(|part| part.topic_partition.clone()).collect(),
             window_bytes: flow.window_bytes,
@@ -144,27 +130,16 @@ impl Subscription {
         leader: LeaderCore,
         reply: &Reply,
     ) -> Result<Vec<ReceivedPartition>, Error> {
-        reply.check_api(Api::Subscribe, self.version)?;
-        let (error, sent) = match self.version {
-            1 => {
-                let response = reply.meta.read::<v1::SubscribeResponse>()?;
-                let sent = response.parts.iter().map(PartitionHeader::from_v1);
-                (response.error.to_native(), sent.collect::<Vec<_>>())
-            }
-            _ => {
-                let response = reply.meta.read::<v2::SubscribeResponse>()?;
-                let sent = response.parts.iter().map(PartitionHeader::from_v2);
-                (response.error.to_native(), sent.collect())
-            }
-        };
-        check_code(error, "", || "subscribe".to_owned())?;
+        reply.check_api(Api::Subscribe, SubscribeResponse::VERSION)?;
+        let response = reply.meta.read::<SubscribeResponse>()?;
+        check_code(response.error.to_native(), "", || "subscribe".to_owned())?;
 
         let payload = reply.payload();
-        let ranges = sent.iter().map(|header| header.payload_range);
+        let ranges = response.parts.iter().map(|sent| payload_range(&sent.fetched));
         check_payload_ranges(ranges, reply.meta.header().payload_bytes)?;
 
-        let received = sent.into_iter().map(|header| {
-            let index = usize::try_from(header.request_index).ok();
+        let received = response.parts.iter().map(|sent| {
+            let index = usize::try_from(sent.part.to_native()).ok();
             let partition = index.and_then(|index| self.partitions.get(index));
             let partition = partition.ok_or_else(|| {
                 Error::new(
@@ -173,13 +148,21 @@ impl Subscription {
                 )
             })?;
 
-            let begin = header.payload_range.position as usize;
-            let bytes = payload.slice(begin..begin + header.payload_range.bytes as usize);
-            let aborted = AbortedFilter::new(header.aborted);
+            let fetched = &sent.fetched;
+            let range = payload_range(fetched);
+            let begin = range.position as usize;
+            let bytes = payload.slice(begin..begin + range.bytes as usize);
+            let aborted = fetched
+                .aborted
+                .iter()
+                .map(|txn| (Offset(txn.first.to_native()), ProducerId(txn.producer.to_native())));
+            let aborted = AbortedFilter::new(Vec::from_iter(aborted));
+
+            let context = || format!("read partition {partition}");
             Ok(ReceivedPartition {
-                error: check_code(header.error, "", || format!("read partition {partition}")),
-                high_watermark: header.high_watermark,
-                log_start: header.log_start,
+                error: check_code(fetched.error.to_native(), "", context),
+                high_watermark: Offset(fetched.high_watermark.to_native()),
+                log_start: Offset(fetched.log_start.to_native()),
                 buffered: BufferedBatches::new(partition.clone(), leader, bytes, aborted),
             })
         });
@@ -188,52 +171,7 @@ impl Subscription {
     }
 }
 
-/// One partition's entry in a Subscribe response of either version.
-struct PartitionHeader {
-    /// The partition's index in the Subscribe request.
-    request_index: u32,
-    error: i16,
-    high_watermark: Offset,
-    log_start: Offset,
-    /// The location of the partition's batches in the frame's payload.
-    payload_range: PayloadRange,
-    /// The first offset and the producer of each aborted transaction. Empty in version 1.
-    aborted: Vec<(Offset, ProducerId)>,
-}
-
-impl PartitionHeader {
-    fn from_v1(sent: &v1::ArchivedPushedPart) -> Self {
-        let fetched = &sent.fetched;
-        Self {
-            request_index: sent.part.to_native(),
-            error: fetched.error.to_native(),
-            high_watermark: Offset(fetched.high_watermark.to_native()),
-            log_start: Offset(fetched.log_start.to_native()),
-            payload_range: PayloadRange {
-                position: fetched.position.to_native(),
-                bytes: fetched.bytes.to_native(),
-            },
-            aborted: Vec::new(),
-        }
-    }
-
-    fn from_v2(sent: &v2::ArchivedPushedPart) -> Self {
-        let fetched = &sent.fetched;
-        let aborted = fetched.aborted.iter().map(|txn| {
-            let first = Offset(txn.first.to_native());
-            (first, ProducerId(txn.producer.to_native()))
-        });
-
-        Self {
-            request_index: sent.part.to_native(),
-            error: fetched.error.to_native(),
-            high_watermark: Offset(fetched.high_watermark.to_native()),
-            log_start: Offset(fetched.log_start.to_native()),
-            payload_range: PayloadRange {
-                position: fetched.position.to_native(),
-                bytes: fetched.bytes.to_native(),
-            },
-            aborted: aborted.collect(),
-        }
-    }
+/// Returns the location of a partition's batches in its frame's payload.
+fn payload_range(fetched: &ArchivedFetchedPart) -> PayloadRange {
+    PayloadRange { position: fetched.position.to_native(), bytes: fetched.bytes.to_native() }
 }

@@ -171,9 +171,8 @@ impl GroupConsumerBuilder {
     /// Safe: the member leaves in the background.
     ///
     /// # Errors
-    /// `Invalid` without topics and pattern. `Unsupported` if the broker is too old. `Broker` if
-    /// the coordinator refuses: for a missing ACL, a bad pattern, an unknown assignor, or an
-    /// instance id that is in use.
+    /// `Invalid` without topics and pattern. `Broker` if the coordinator refuses: for a missing
+    /// ACL, a bad pattern, an unknown assignor, or an instance id that is in use.
     pub async fn build(self) -> Result<GroupConsumer, Error> {
         self.options.validate()?;
         self.settings.validate()?;

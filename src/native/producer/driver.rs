@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_base::PartitionIndex;
+use corelog_wire::native::Api;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -23,7 +24,7 @@ use super::destination::DestinationTopic;
 use super::handle::ProducerShared;
 use super::in_flight::{ProducerIdentity, RequestId};
 use super::partition_sender::{PartitionSender, delivery_timeout_error};
-use super::request::{ProduceRequestBuilder, produce_version};
+use super::request::ProduceRequestBuilder;
 use super::response::decode_outcomes;
 use crate::connection::Connection;
 use crate::counters::Count;
@@ -339,16 +340,15 @@ impl ProducerDriver {
             let ended = Error::new(Kind::Disconnected, "the connection ended");
             return on_response(Err(ended));
         };
-        let version = match produce_version(connection, &self.options) {
-            Ok(version) => version,
-            Err(error) => return on_response(Err(error)),
-        };
+        if let Err(unsupported) = connection.hello().version(Api::Produce) {
+            return on_response(Err(unsupported));
+        }
 
         let timeout = self.client.options().request_timeout.as_millis();
         let timeout_ms = u32::try_from(timeout).unwrap_or(u32::MAX);
         let topic_id = |key: ProducerPartition| self.topics[key.topic].topic.id;
         connection.send_request(
-            |correlation| parts.encode(correlation, version, &self.options, timeout_ms, topic_id),
+            |correlation| parts.encode(correlation, &self.options, timeout_ms, topic_id),
             on_response,
         );
     }

@@ -11,8 +11,8 @@ use corelog_wire::native::{Api, ApiRange};
 use tokio::task::JoinSet;
 
 use super::{Ack, Partitioner, Producer, Record};
-use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, ranges, soon};
-use crate::{Builder, Isolation, Kind};
+use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, soon};
+use crate::{Isolation, Kind};
 
 /// Returns the record values of a partition, in order.
 fn values(fake: &FakeBroker, partition: i32) -> Vec<String> {
@@ -288,31 +288,38 @@ async fn one_refused_record_fails_and_others_go_on() {
     assert_eq!(values(&fake, 0), ["0", "2"]);
 }
 
-/// A broker one version behind, one ahead, and a client that claims more than it knows.
 #[tokio::test]
-async fn the_lower_of_both_versions_is_spoken() {
-    let produce = Api::Produce.number();
-    for (broker_max, client_max, negotiated) in
-        [(1, 2, 1), (2, 1, 1), (2, 2, 2), (3, 2, 2), (2, 3, 2), (3, 3, 2)]
-    {
+async fn a_newer_broker_gets_the_versions_of_this_client() {
+    let fake = FakeBroker::start(1, 1).await;
+    fake.change(|state| {
+        state.ranges.iter_mut().for_each(|range| range.max += 1);
+        state.ranges.push(ApiRange { api: 99, min: 1, max: 1 });
+    });
+
+    let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
+    soon(send(&producer, 0).await).await.unwrap();
+    assert_eq!(lock(&fake.state).produces, [(2, 1)]);
+}
+
+#[tokio::test]
+async fn a_broker_without_the_version_of_this_client_is_named() {
+    for (api, version) in [(Api::Metadata, 1), (Api::Produce, 1), (Api::Produce, 4)] {
         let fake = FakeBroker::start(1, 1).await;
         fake.change(|state| {
-            state.ranges = ranges(broker_max);
-            state.ranges.push(ApiRange { api: 99, min: 1, max: 1 });
+            state.ranges.retain(|range| range.api != api.number());
+            state.ranges.push(ApiRange { api: api.number(), min: version, max: version });
         });
 
-        let builder: Builder = fake.builder().ranges(ranges(client_max));
-        let client = builder.connect().await.unwrap();
-        let producer = client.producer(TOPIC).build().await.unwrap();
-        soon(send(&producer, 0).await).await.unwrap();
-        fake.wait_until(|state| state.produces == [(negotiated, 1)]).await;
+        let written = async {
+            let producer = fake.client().await.producer(TOPIC).build().await?;
+            send(&producer, 0).await.await
+        };
+        let error = soon(written).await.unwrap_err();
+        assert_eq!(error.kind, Kind::Unsupported);
+        assert!(error.context.contains("node 3 at 127.0.0.1:"), "{error}");
+        assert!(error.context.contains(&format!("version of {api:?}")), "{error}");
+        assert!(lock(&fake.state).produces.is_empty());
     }
-
-    let fake = FakeBroker::start(1, 1).await;
-    fake.change(|state| state.ranges.retain(|range| range.api != produce));
-    let producer = fake.client().await.producer(TOPIC).build().await.unwrap();
-    let error = soon(send(&producer, 0).await).await.unwrap_err();
-    assert_eq!(error.kind, Kind::Unsupported);
 }
 
 #[tokio::test]

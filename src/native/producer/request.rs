@@ -2,12 +2,10 @@
 
 use bytes::Bytes;
 use corelog_base::TopicId;
-use corelog_wire::native::{Api, encode, transactions, v1, v2};
+use corelog_wire::native::{encode, transactions, v1, v2};
 
 use super::accumulator::ProducerPartition;
 use super::builder::ProducerOptions;
-use crate::Error;
-use crate::connection::Connection;
 
 /// The maximum number of batches per request, so that their descriptions and their results each fit
 /// a frame.
@@ -20,19 +18,6 @@ pub(super) struct ProduceRequestBuilder {
     pub partitions: Vec<ProducerPartition>,
     batches: Vec<Bytes>,
     payload_bytes: usize,
-}
-
-/// Returns the version of Produce to use on a connection. Version 3 is only for transactions, which
-/// require it.
-pub(super) fn produce_version(
-    leader: &Connection,
-    options: &ProducerOptions,
-) -> Result<u16, Error> {
-    match (leader.hello().version(Api::Produce)?, &options.transactional_id) {
-        (version, None) => Ok(version.min(2)),
-        (3.., Some(_)) => Ok(3),
-        (_, Some(_)) => Err(leader.hello().unsupported_error("transactions")),
-    }
 }
 
 impl ProduceRequestBuilder {
@@ -59,7 +44,6 @@ impl ProduceRequestBuilder {
     pub(super) fn encode(
         self,
         correlation: u64,
-        version: u16,
         options: &ProducerOptions,
         timeout_ms: u32,
         topic_id: impl Fn(ProducerPartition) -> TopicId,
@@ -77,23 +61,18 @@ impl ProduceRequestBuilder {
             part
         });
 
-        let request = v1::ProduceRequest {
-            acks: options.acks.wire_value(),
-            timeout_ms,
-            parts: parts.collect(),
-        };
-        match (&options.transactional_id, version) {
-            (Some(id), _) => {
-                let request = transactions::ProduceRequest {
-                    transactional_id: id.clone(),
-                    acks: request.acks,
-                    timeout_ms,
-                    parts: request.parts,
-                };
+        let parts = parts.collect();
+        let acks = options.acks.wire_value();
+        match options.transactional_id.clone() {
+            Some(transactional_id) => {
+                let request =
+                    transactions::ProduceRequest { transactional_id, acks, timeout_ms, parts };
                 encode(correlation, 0, &request, self.batches)
             }
-            (None, 1) => encode(correlation, 0, &request, self.batches),
-            (None, _) => encode(correlation, 0, &v2::ProduceRequest::from(request), self.batches),
+            None => {
+                let request = v2::ProduceRequest { acks, timeout_ms, parts };
+                encode(correlation, 0, &request, self.batches)
+            }
         }
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::{Partition, Topic};
+use corelog_wire::native::v1::Partition;
+use corelog_wire::native::v2::Topic;
 use corelog_wire::native::{Api, ApiRange};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -94,7 +95,7 @@ impl FakeBroker {
             state: Arc::new(Mutex::new(FakeBrokerState {
                 topic_id: [7; 16],
                 logs: (0..partitions).map(|p| (p, FakeLog::default())).collect(),
-                ranges: ranges(2),
+                ranges: Api::ALL.map(Api::range).into(),
                 ..FakeBrokerState::default()
             })),
             changed: Arc::new(Notify::new()),
@@ -190,7 +191,14 @@ impl FakeBrokerState {
             epoch: 1,
             core: self.core_of(*index),
         });
-        Topic { name: TOPIC.into(), id: self.topic_id, error: 0, partitions: partitions.collect() }
+        Topic {
+            name: TOPIC.into(),
+            id: self.topic_id,
+            error: 0,
+            generation: self.topic_id[0].into(),
+            partition_count: u32::try_from(self.logs.len()).unwrap(),
+            partitions: partitions.collect(),
+        }
     }
 
     /// Returns the metadata for a name, with an error if there is no such topic.
@@ -202,6 +210,8 @@ impl FakeBrokerState {
                 name: name.into(),
                 id: [0; 16],
                 error: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
+                generation: 0,
+                partition_count: 0,
                 partitions: vec![],
             },
         }
@@ -217,16 +227,4 @@ impl FakeBrokerState {
         let next = i32::try_from(self.logs.len()).unwrap();
         self.logs.insert(next, FakeLog::default());
     }
-}
-
-/// Returns API ranges with version 1 of everything, and of Produce up to `produce_max`.
-pub(crate) fn ranges(produce_max: u16) -> Vec<ApiRange> {
-    let api_ranges = Api::ALL.into_iter().map(|api| ApiRange {
-        max: match api {
-            Api::Produce => produce_max,
-            _ => 1,
-        },
-        ..api.range()
-    });
-    api_ranges.collect()
 }

@@ -6,6 +6,4 @@ mod fake;
 mod log;
 mod peer;
 
-pub(crate) use fake::{
-    FORBIDDEN, FakeBroker, FakeBrokerState, InjectedFault, TOPIC, lock, ranges, soon,
-};
+pub(crate) use fake::{FORBIDDEN, FakeBroker, FakeBrokerState, InjectedFault, TOPIC, lock, soon};

@@ -5,10 +5,14 @@ use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use corelog_wire::kafka::ErrorCode;
-use corelog_wire::native::v1::*;
+use corelog_wire::native::v1::{
+    self, ApiVersionRange, ArchivedProducePart, CreditRequest, HelloResponse, InitProducerResponse,
+    ListedPart, UnsubscribeRequest,
+};
+use corelog_wire::native::v2::*;
 use corelog_wire::native::{
     Api, FLAG_MORE, FrameMeta, HEADER_BYTES, META_BYTES_MAX, NativeFrameLimits, NativeHeader,
-    encode, transactions, v2,
+    encode, transactions,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -89,6 +93,8 @@ impl FakeConnection {
                     let request = meta.read::<UnsubscribeRequest>().unwrap();
                     streams.remove(&request.subscription.to_native());
                 }
+                // The fake broker pushes no metadata, so clients have to request it.
+                Api::Metadata if is_watch(&meta) => {}
                 Api::ListOffsets => {
                     let peer = self.clone();
                     let out = out.clone();
@@ -133,6 +139,11 @@ impl FakeConnection {
                 };
                 encode(correlation, 0, &hello, vec![]).unwrap()
             }
+            Api::Metadata if meta.header().version == 1 => {
+                let pong =
+                    v1::MetadataResponse { error: 0, message: String::new(), topics: vec![] };
+                encode(correlation, 0, &pong, vec![]).unwrap()
+            }
             Api::Metadata => {
                 state.metadata_requests += 1;
                 let request = meta.read::<MetadataRequest>().unwrap();
@@ -142,7 +153,8 @@ impl FakeConnection {
                     Some(names) => names.iter().map(|n| state.topic_by_name(n.as_str())).collect(),
                 };
 
-                let metadata = MetadataResponse { error: 0, message: String::new(), topics };
+                let metadata =
+                    MetadataResponse { error: 0, message: String::new(), nodes: vec![], topics };
                 encode(correlation, 0, &metadata, vec![]).unwrap()
             }
             Api::InitProducer => {
@@ -175,11 +187,10 @@ impl FakeConnection {
     async fn produce(&self, meta: &FrameMeta, payload: &Bytes, out: &FrameSender) -> Option<()> {
         let version = meta.header().version;
         let parts: Vec<([u8; 16], i32, Bytes)> = match version {
-            1 => split_payload(&meta.read::<ProduceRequest>().unwrap().parts, payload),
             3 => {
                 split_payload(&meta.read::<transactions::ProduceRequest>().unwrap().parts, payload)
             }
-            _ => split_payload(&meta.read::<v2::ProduceRequest>().unwrap().parts, payload),
+            _ => split_payload(&meta.read::<ProduceRequest>().unwrap().parts, payload),
         };
 
         let mut produced = Vec::new();
@@ -209,6 +220,8 @@ impl FakeConnection {
                 produced.push(ProducedPart {
                     error: outcome.err().map_or(0, |code| code.0),
                     base_offset: outcome.unwrap_or(-1),
+                    log_start: -1,
+                    append_time: -1,
                 });
             }
         }
@@ -220,18 +233,11 @@ impl FakeConnection {
         self.wait_while(|state| state.holds_produces).await;
 
         let correlation = meta.header().correlation;
-        let response = ProduceResponse { parts: produced };
         let frame = match version {
-            1 => encode(correlation, 0, &response, vec![]).unwrap(),
-            3 => {
-                let parts = v2::ProduceResponse::from(response).parts;
-                let response = transactions::ProduceResponse { parts };
-                encode(correlation, 0, &response, vec![]).unwrap()
-            }
-            _ => encode(correlation, 0, &v2::ProduceResponse::from(response), vec![]).unwrap(),
+            3 => encode(correlation, 0, &transactions::ProduceResponse { parts: produced }, vec![]),
+            _ => encode(correlation, 0, &ProduceResponse { parts: produced }, vec![]),
         };
-
-        out.send(frame).ok()
+        out.send(frame.unwrap()).ok()
     }
 
     async fn wait_while(&self, condition: impl Fn(&FakeBrokerState) -> bool) {
@@ -339,13 +345,20 @@ impl FakeConnection {
         let fetched = FetchedPart {
             error: error.0,
             high_watermark: log.end_offset,
+            last_stable: log.end_offset,
             log_start: log.start_offset,
             position: 0,
             bytes: u32::try_from(bytes).unwrap(),
+            aborted: Vec::new(),
         };
         let part = u32::try_from(index).unwrap();
         Some((PushedPart { part, fetched }, batches))
     }
+}
+
+/// Returns whether a Metadata request starts a watch. Version 1 is the client's ping.
+fn is_watch(meta: &FrameMeta) -> bool {
+    meta.header().version == 2 && meta.read::<MetadataRequest>().unwrap().watch
 }
 
 /// Returns the topic id, the partition and the batch of each part of a Produce request.

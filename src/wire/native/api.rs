@@ -69,12 +69,13 @@ impl Api {
 
     /// Returns the versions of this API that this build supports.
     pub const fn range(self) -> ApiRange {
-        let max = match self {
-            Api::Hello | Api::Metadata | Api::Fetch | Api::Subscribe | Api::ListOffsets => 2,
-            Api::Produce => 3,
-            _ => 1,
+        let (min, max) = match self {
+            Api::Hello | Api::Metadata | Api::Subscribe => (1, 2),
+            Api::Fetch | Api::ListOffsets => (2, 2),
+            Api::Produce => (2, 3),
+            _ => (1, 1),
         };
-        ApiRange { api: self.number(), min: 1, max }
+        ApiRange { api: self.number(), min, max }
     }
 }
 

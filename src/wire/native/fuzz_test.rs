@@ -143,28 +143,34 @@ fn mutated_requests_are_refused_or_harmless() {
 #[test]
 fn mutated_requests_on_records_are_refused_or_harmless() {
     let fuzz = Fuzz::from_env(16);
-    let produce = v1::ProduceRequest { acks: -1, timeout_ms: 5000, parts: produce_parts() };
-    let fetch =
-        v1::FetchRequest { wait_max_ms: 500, bytes_min: 1, bytes_max: 65536, parts: fetch_parts() };
+    let produce = v2::ProduceRequest { acks: -1, timeout_ms: 5000, parts: produce_parts() };
+    let isolation = v2::READ_COMMITTED;
+    let fetch = v2::FetchRequest {
+        wait_max_ms: 500,
+        bytes_min: 1,
+        bytes_max: 65536,
+        isolation,
+        parts: fetch_parts(),
+    };
     let subscribe =
         v1::SubscribeRequest { credit_bytes: 1 << 20, bytes_max: 65536, parts: fetch_parts() };
-    let list = v1::ListOffsetsRequest { parts: list_parts() };
+    let list = v2::ListOffsetsRequest { isolation, parts: list_parts() };
 
-    read_and_write!(fuzz, v2::ProduceRequest, vec![produce.clone().into()]);
-    read_and_write!(fuzz, v1::ProduceRequest, vec![produce]);
-    read_and_write!(fuzz, v2::FetchRequest, vec![fetch.clone().into()]);
-    read_and_write!(fuzz, v1::FetchRequest, vec![fetch]);
-    read_and_write!(fuzz, v2::SubscribeRequest, vec![subscribe.clone().into()]);
+    read_and_write!(fuzz, v2::ProduceRequest, vec![produce]);
+    read_and_write!(fuzz, v2::FetchRequest, vec![fetch]);
+    read_and_write!(fuzz, v2::SubscribeRequest, {
+        let v1::SubscribeRequest { credit_bytes, bytes_max, parts } = subscribe.clone();
+        vec![v2::SubscribeRequest { credit_bytes, bytes_max, isolation, parts }]
+    });
     read_and_write!(fuzz, v1::SubscribeRequest, vec![subscribe]);
-    read_and_write!(fuzz, v2::ListOffsetsRequest, vec![list.clone().into()]);
-    read_and_write!(fuzz, v1::ListOffsetsRequest, vec![list]);
+    read_and_write!(fuzz, v2::ListOffsetsRequest, vec![list]);
 }
 
 /// Mutates whole frames without correcting the checksum. A frame that passes must be the original.
 #[test]
 fn mutated_frames_are_refused_or_intact() {
     let fuzz = Fuzz::from_env(16);
-    let produce = v1::ProduceRequest { acks: -1, timeout_ms: 5000, parts: produce_parts() };
+    let produce = v2::ProduceRequest { acks: -1, timeout_ms: 5000, parts: produce_parts() };
     let payload = vec![Bytes::from_static(b"batchbatchbatch")];
     let good = encode(7, 0, &produce, payload).unwrap().concat();
     let seeds = [Seed { label: "frame".into(), bytes: good.clone() }];
@@ -177,7 +183,7 @@ fn mutated_frames_are_refused_or_intact() {
         if let Ok(view) = FrameView::from_frame(header, input)
             && header == NativeHeader::parse(&good, LIMITS).unwrap()
         {
-            let request = view.read::<v1::ProduceRequest>().unwrap();
+            let request = view.read::<v2::ProduceRequest>().unwrap();
             assert_eq!(request.parts.len(), produce.parts.len());
         }
     });

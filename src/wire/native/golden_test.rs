@@ -1,4 +1,4 @@
-//! Freezes the encoding of every message of version 1.
+//! Freezes the encoding of every message of version 1, and of Produce.
 
 use bytes::Bytes;
 use rkyv::{Deserialize, rancor};
@@ -111,20 +111,11 @@ fn requests_for_topics_and_producers_are_frozen() {
 #[test]
 fn requests_to_produce_are_frozen() {
     let part = ProducePart { topic: [9; 16], partition: 1, position: 0, bytes: 5 };
-    let produce = ProduceRequest { acks: -1, timeout_ms: 30_000, parts: vec![part] };
+    let produce = v2::ProduceRequest { acks: -1, timeout_ms: 30_000, parts: vec![part] };
     let payload = || vec![Bytes::from_static(b"batch")];
 
     check!(
-        produce.clone(),
-        payload(),
-        concat!(
-            "634c01000600010007000000000000002c0000001c00000005000000e113f020",
-            "09090909090909090909090909090909010000000000000005000000ffff0000",
-            "30750000dcffffff01000000000000006261746368"
-        )
-    );
-    check!(
-        v2::ProduceRequest::from(produce),
+        produce,
         payload(),
         concat!(
             "634c01000600020007000000000000002c0000001c000000050000006f975e33",
@@ -135,21 +126,7 @@ fn requests_to_produce_are_frozen() {
 }
 
 #[test]
-fn requests_to_fetch_are_frozen() {
-    check!(
-        FetchRequest {
-            wait_max_ms: 500,
-            bytes_min: 1,
-            bytes_max: 1 << 20,
-            parts: vec![fetch_part()],
-        },
-        concat!(
-            "634c01000700010007000000000000003c000000280000000000000006beadb1",
-            "0909090909090909090909090909090901000000ffffffff2a00000000000000",
-            "0000010000000000f40100000100000000001000ccffffff0100000000000000"
-        )
-    );
-
+fn requests_of_subscriptions_are_frozen() {
     check!(
         SubscribeRequest { credit_bytes: 1 << 20, bytes_max: 1 << 18, parts: vec![fetch_part()] },
         concat!(
@@ -172,16 +149,6 @@ fn requests_to_fetch_are_frozen() {
         concat!(
             "634c01000a00010007000000000000000800000000000000000000008ab0b63f",
             "05000000000000000000000000000000"
-        )
-    );
-
-    let part = ListOffsetsPart { topic: [9; 16], partition: 1, epoch: -1, time: -2 };
-    check!(
-        ListOffsetsRequest { parts: vec![part] },
-        concat!(
-            "634c01000b00010007000000000000002800000020000000000000004527430f",
-            "0909090909090909090909090909090901000000fffffffffeffffffffffffff",
-            "e0ffffff010000000000000000000000"
         )
     );
 }
@@ -277,16 +244,9 @@ fn a_topic_s_settings_are_frozen() {
 
 #[test]
 fn responses_on_records_are_frozen() {
-    let produced = ProduceResponse { parts: vec![ProducedPart { error: 0, base_offset: 42 }] };
+    let produced = v2::ProducedPart { error: 0, base_offset: 42, log_start: -1, append_time: -1 };
     check!(
-        produced.clone(),
-        concat!(
-            "634c0101060001000700000000000000180000001000000000000000beff3a22",
-            "00000000000000002a00000000000000f0ffffff010000000000000000000000"
-        )
-    );
-    check!(
-        v2::ProduceResponse::from(produced),
+        v2::ProduceResponse { parts: vec![produced] },
         concat!(
             "634c010106000200070000000000000028000000200000000000000065ee7fd8",
             "00000000000000002a00000000000000ffffffffffffffffffffffffffffffff",
@@ -295,16 +255,6 @@ fn responses_on_records_are_frozen() {
     );
 
     let payload = || vec![Bytes::from_static(b"batch")];
-    check!(
-        FetchResponse { parts: vec![fetched()] },
-        payload(),
-        concat!(
-            "634c010107000100070000000000000028000000200000000500000027e38b51",
-            "0000000000000000320000000000000003000000000000000000000005000000",
-            "e0ffffff0100000000000000000000006261746368"
-        )
-    );
-
     let sent = PushedPart { part: 0, fetched: fetched() };
     check!(
         SubscribeResponse { error: 0, parts: vec![sent] },
@@ -314,16 +264,6 @@ fn responses_on_records_are_frozen() {
             "0000000000000000000000000000000032000000000000000300000000000000",
             "000000000500000000000000d4ffffff01000000000000000000000000000000",
             "6261746368"
-        )
-    );
-
-    let listed = ListedPart { error: 0, offset: 42, time: 1_700_000_000_000, epoch: 3 };
-    check!(
-        ListOffsetsResponse { parts: vec![listed] },
-        concat!(
-            "634c01010b0001000700000000000000280000002000000000000000568d71d0",
-            "00000000000000002a000000000000000068e5cf8b0100000300000000000000",
-            "e0ffffff010000000000000000000000"
         )
     );
 }

@@ -1,4 +1,4 @@
-//! Freezes the encoding of the messages of version 2, and their conversions from version 1.
+//! Freezes the encoding of the messages of version 2.
 
 use super::native_test::{joined, meta_of};
 use super::v2::*;
@@ -27,12 +27,14 @@ fn part() -> v1::FetchPart {
 }
 
 fn fetched() -> FetchedPart {
-    let before =
-        v1::FetchedPart { error: 0, high_watermark: 50, log_start: 3, position: 0, bytes: 5 };
     FetchedPart {
         last_stable: 49,
         aborted: vec![AbortedTxn { producer: 7, first: 44 }],
-        ..before.into()
+        error: 0,
+        high_watermark: 50,
+        log_start: 3,
+        position: 0,
+        bytes: 5,
     }
 }
 
@@ -42,13 +44,11 @@ fn requests_are_frozen() {
         FetchRequest,
         FetchRequest {
             isolation: READ_COMMITTED,
-            ..v1::FetchRequest {
-                wait_max_ms: 500,
-                bytes_min: 1,
-                bytes_max: 65536,
-                parts: vec![part()],
-            }
-            .into()
+
+            wait_max_ms: 500,
+            bytes_min: 1,
+            bytes_max: 65536,
+            parts: vec![part()],
         },
         concat!(
             "634c0100070002000700000000000000400000002800000000000000f3cc73",
@@ -62,8 +62,9 @@ fn requests_are_frozen() {
         SubscribeRequest,
         SubscribeRequest {
             isolation: READ_COMMITTED,
-            ..v1::SubscribeRequest { credit_bytes: 1 << 20, bytes_max: 65536, parts: vec![part()] }
-                .into()
+            credit_bytes: 1 << 20,
+            bytes_max: 65536,
+            parts: vec![part()]
         },
         concat!(
             "634c0100080002000700000000000000400000002800000000000000004c75",
@@ -77,15 +78,8 @@ fn requests_are_frozen() {
         ListOffsetsRequest,
         ListOffsetsRequest {
             isolation: READ_COMMITTED,
-            ..v1::ListOffsetsRequest {
-                parts: vec![v1::ListOffsetsPart {
-                    topic: [9; 16],
-                    partition: 1,
-                    epoch: -1,
-                    time: -1,
-                }],
-            }
-            .into()
+
+            parts: vec![v1::ListOffsetsPart { topic: [9; 16], partition: 1, epoch: -1, time: -1 }],
         },
         concat!(
             "634c01000b00020007000000000000002c00000020000000000000007b1304",
@@ -122,10 +116,9 @@ fn responses_are_frozen() {
 
     check!(
         ListOffsetsResponse,
-        v1::ListOffsetsResponse {
+        ListOffsetsResponse {
             parts: vec![v1::ListedPart { error: 0, offset: 42, time: 1_700_000_000_000, epoch: 3 }],
-        }
-        .into(),
+        },
         concat!(
             "634c01010b0002000700000000000000280000002000000000000000c58a36",
             "7b00000000000000002a000000000000000068e5cf8b010000030000000000",

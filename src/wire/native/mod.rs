@@ -2,9 +2,8 @@
 //! place, and an opaque payload of record batches. Every byte is in `docs/internals/formats.md`.
 //!
 //! The header's API and version select a message type in [`v1`], [`v2`], [`groups`] or
-//! [`transactions`]. Released types are frozen. A later version gets a type of its own, with a
-//! `From` conversion from the previous one. `Hello` exchanges version ranges, and a client uses the
-//! lower of the two maxima.
+//! [`transactions`]. Released types are frozen. A later version gets a type of its own. `Hello`
+//! exchanges version ranges, and a client uses the highest version that both sides have.
 
 mod api;
 mod frame;

@@ -5,6 +5,7 @@ use corelog_base::Random;
 use rkyv::Archive;
 
 use super::v1::*;
+use super::v2::ProduceRequest;
 use super::*;
 use crate::ErrorKind;
 
@@ -33,9 +34,7 @@ fn sizes_and_alignments_are_frozen() {
         Partition,
         ProduceRequest,
         ProducePart,
-        ProducedPart,
         v2::ProducedPart,
-        FetchRequest,
         FetchPart,
         FetchedPart,
         SubscribeRequest,
@@ -52,9 +51,7 @@ fn sizes_and_alignments_are_frozen() {
             (16, 4),
             (16, 4),
             (28, 4),
-            (16, 8),
             (32, 8),
-            (20, 4),
             (40, 8),
             (32, 8),
             (24, 8),
@@ -123,7 +120,7 @@ fn an_archive_of_garbage_is_refused_or_harmless() {
         };
 
         let sealed =
-            NativeHeader::encode_with_checksum(0, Api::Produce.number(), 1, 7, &bad, root, 0);
+            NativeHeader::encode_with_checksum(0, Api::Produce.number(), 2, 7, &bad, root, 0);
         let sealed = NativeHeader::parse(&sealed, LIMITS).unwrap();
         let mutant = [&[0; HEADER_BYTES][..], &bad].concat();
         let meta = FrameMeta::from_frame(sealed, &mutant).unwrap();

@@ -2,6 +2,8 @@
 //!
 //! Errors are Kafka's codes, with 0 for success. As in Kafka, -1 means "none" in offsets, times and
 //! epochs. Topics are identified by their 16-byte ids.
+//!
+//! Produce, Fetch and ListOffsets begin at version 2, and have only the types of their parts here.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -21,17 +23,11 @@ messages! {
     DeleteTopicResponse: DeleteTopic FLAG_RESPONSE, |m| [m.error];
     InitProducerRequest: InitProducer 0;
     InitProducerResponse: InitProducer FLAG_RESPONSE, |m| [m.error];
-    ProduceRequest: Produce 0;
-    ProduceResponse: Produce FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
-    FetchRequest: Fetch 0;
-    FetchResponse: Fetch FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     SubscribeRequest: Subscribe 0;
     SubscribeResponse: Subscribe FLAG_RESPONSE,
         |m| [m.error].into_iter().chain(m.parts.iter().map(|part| part.fetched.error));
     CreditRequest: Credit 0;
     UnsubscribeRequest: Unsubscribe 0;
-    ListOffsetsRequest: ListOffsets 0;
-    ListOffsetsResponse: ListOffsets FLAG_RESPONSE, |m| m.parts.iter().map(|part| part.error);
     DescribeTopicRequest: DescribeTopic 0;
     DescribeTopicResponse: DescribeTopic FLAG_RESPONSE, |m| [m.error];
 }
@@ -169,15 +165,6 @@ pub struct InitProducerResponse {
     pub epoch: i16,
 }
 
-/// Appends the record batches in the frame's payload to their partitions.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ProduceRequest {
-    /// The condition for success: 1 once committed, -1 if also `min.insync.replicas` are in sync.
-    pub acks: i16,
-    pub timeout_ms: u32,
-    pub parts: Vec<ProducePart>,
-}
-
 /// The destination of one record batch of Kafka's format 2, and its range in the payload.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProducePart {
@@ -189,30 +176,6 @@ pub struct ProducePart {
     pub bytes: u32,
 }
 
-/// The result of each batch, in request order.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ProduceResponse {
-    pub parts: Vec<ProducedPart>,
-}
-
-/// The result of appending one batch.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ProducedPart {
-    pub error: i16,
-    /// The offset of the batch's first record.
-    pub base_offset: i64,
-}
-
-/// Reads batches from partitions, and waits up to `wait_max_ms` for `bytes_min` of them.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct FetchRequest {
-    pub wait_max_ms: u32,
-    pub bytes_min: u32,
-    /// The limit of the response's payload. The first batch is sent even if it is larger.
-    pub bytes_max: u32,
-    pub parts: Vec<FetchPart>,
-}
-
 /// One partition to read, with its start offset and its size limit.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchPart {
@@ -222,13 +185,6 @@ pub struct FetchPart {
     pub epoch: i32,
     pub offset: i64,
     pub bytes_max: u32,
-}
-
-/// The result of each partition, in request order. The payload holds complete batches, back to
-/// back.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct FetchResponse {
-    pub parts: Vec<FetchedPart>,
 }
 
 /// One partition's offsets, and the range of its batches in the payload.
@@ -244,6 +200,7 @@ pub struct FetchedPart {
 }
 
 /// Starts a subscription, in which the broker pushes batches as they arrive, while there is credit.
+/// Only `corelog bench` of 0.6 sends this version.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeRequest {
     /// Payload bytes that may be sent before more credit is given. A batch is sent while any credit
@@ -286,12 +243,6 @@ pub struct UnsubscribeRequest {
     pub subscription: u64,
 }
 
-/// Looks up offsets of partitions by timestamp.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ListOffsetsRequest {
-    pub parts: Vec<ListOffsetsPart>,
-}
-
 /// One partition, and the timestamp to look up in it.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsPart {
@@ -301,12 +252,6 @@ pub struct ListOffsetsPart {
     pub epoch: i32,
     /// A time in ms, or as in Kafka: -1 the latest, -2 the earliest, -3 the largest timestamp.
     pub time: i64,
-}
-
-/// The result of each lookup, in request order.
-#[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct ListOffsetsResponse {
-    pub parts: Vec<ListedPart>,
 }
 
 /// The offset that ListOffsets found in one partition, with its timestamp and leader epoch.

@@ -65,12 +65,6 @@ pub struct MetadataRequest {
     pub watch: bool,
 }
 
-impl From<v1::MetadataRequest> for MetadataRequest {
-    fn from(old: v1::MetadataRequest) -> Self {
-        Self { topics: old.topics, create: old.create, watch: false }
-    }
-}
-
 /// The nodes and topics of a Metadata response, or of one frame of a watch. A watch first sends
 /// each topic completely, and then only changes.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
@@ -113,22 +107,16 @@ pub struct Topic {
     pub partitions: Vec<v1::Partition>,
 }
 
-/// Appends the record batches in the frame's payload. The fields are those of version 1.
+/// Appends the record batches in the frame's payload to their partitions.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceRequest {
+    /// The condition for success: 1 once committed, -1 if also `min.insync.replicas` are in sync.
     pub acks: i16,
     pub timeout_ms: u32,
     pub parts: Vec<v1::ProducePart>,
 }
 
-impl From<v1::ProduceRequest> for ProduceRequest {
-    fn from(old: v1::ProduceRequest) -> Self {
-        Self { acks: old.acks, timeout_ms: old.timeout_ms, parts: old.parts }
-    }
-}
-
-/// The result of each batch, in request order. Version 2 adds the log start offset and the append
-/// time.
+/// The result of each batch, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProduceResponse {
     pub parts: Vec<ProducedPart>,
@@ -138,57 +126,30 @@ pub struct ProduceResponse {
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ProducedPart {
     pub error: i16,
+    /// The offset of the batch's first record.
     pub base_offset: i64,
     pub log_start: i64,
     /// The broker's timestamp if the topic uses the log append time, and otherwise -1.
     pub append_time: i64,
 }
 
-impl From<v1::ProducedPart> for ProducedPart {
-    fn from(old: v1::ProducedPart) -> Self {
-        Self { error: old.error, base_offset: old.base_offset, log_start: -1, append_time: -1 }
-    }
-}
-
-impl From<v1::ProduceResponse> for ProduceResponse {
-    fn from(old: v1::ProduceResponse) -> Self {
-        Self { parts: old.parts.into_iter().map(ProducedPart::from).collect() }
-    }
-}
-
-/// Reads batches from partitions. Version 2 adds the isolation level.
+/// Reads batches from partitions, and waits up to `wait_max_ms` for `bytes_min` of them.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchRequest {
     pub wait_max_ms: u32,
     pub bytes_min: u32,
+    /// The limit of the response's payload. The first batch is sent even if it is larger.
     pub bytes_max: u32,
     /// The isolation level: [`READ_UNCOMMITTED`] or [`READ_COMMITTED`].
     pub isolation: u8,
     pub parts: Vec<v1::FetchPart>,
 }
 
-impl From<v1::FetchRequest> for FetchRequest {
-    fn from(old: v1::FetchRequest) -> Self {
-        Self {
-            wait_max_ms: old.wait_max_ms,
-            bytes_min: old.bytes_min,
-            bytes_max: old.bytes_max,
-            isolation: READ_UNCOMMITTED,
-            parts: old.parts,
-        }
-    }
-}
-
-/// The result of each partition, in request order. The payload holds the batches.
+/// The result of each partition, in request order. The payload holds complete batches, back to
+/// back.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct FetchResponse {
     pub parts: Vec<FetchedPart>,
-}
-
-impl From<v1::FetchResponse> for FetchResponse {
-    fn from(old: v1::FetchResponse) -> Self {
-        Self { parts: old.parts.into_iter().map(FetchedPart::from).collect() }
-    }
 }
 
 /// One partition's offsets and aborted transactions, and the range of its batches in the payload.
@@ -217,24 +178,11 @@ pub struct AbortedTxn {
     pub first: i64,
 }
 
-impl From<v1::FetchedPart> for FetchedPart {
-    fn from(old: v1::FetchedPart) -> Self {
-        Self {
-            error: old.error,
-            high_watermark: old.high_watermark,
-            last_stable: -1,
-            log_start: old.log_start,
-            position: old.position,
-            bytes: old.bytes,
-            aborted: Vec::new(),
-        }
-    }
-}
-
-/// Starts a subscription, in which the broker pushes batches. Version 2 adds the isolation level.
+/// Starts a subscription, in which the broker pushes batches as they arrive, while there is credit.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeRequest {
-    /// The payload bytes that the broker may send before it gets more credit.
+    /// The payload bytes that the broker may send before it gets more credit. A batch is sent while
+    /// any credit is left, so it may be overdrawn by one batch.
     pub credit_bytes: u64,
     /// The limit of one frame's payload.
     pub bytes_max: u32,
@@ -243,18 +191,8 @@ pub struct SubscribeRequest {
     pub parts: Vec<v1::FetchPart>,
 }
 
-impl From<v1::SubscribeRequest> for SubscribeRequest {
-    fn from(old: v1::SubscribeRequest) -> Self {
-        Self {
-            credit_bytes: old.credit_bytes,
-            bytes_max: old.bytes_max,
-            isolation: READ_UNCOMMITTED,
-            parts: old.parts,
-        }
-    }
-}
-
-/// One frame of a subscription, with the partitions that have batches or an error.
+/// One frame of a subscription, with the partitions that have batches or an error. After an error,
+/// a partition sends nothing more.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct SubscribeResponse {
     pub error: i16,
@@ -269,20 +207,7 @@ pub struct PushedPart {
     pub fetched: FetchedPart,
 }
 
-impl From<v1::PushedPart> for PushedPart {
-    fn from(old: v1::PushedPart) -> Self {
-        Self { part: old.part, fetched: old.fetched.into() }
-    }
-}
-
-impl From<v1::SubscribeResponse> for SubscribeResponse {
-    fn from(old: v1::SubscribeResponse) -> Self {
-        Self { error: old.error, parts: old.parts.into_iter().map(PushedPart::from).collect() }
-    }
-}
-
-/// Looks up offsets by timestamp. Version 2 adds the isolation level, which determines the latest
-/// offset.
+/// Looks up offsets of partitions by timestamp. The isolation level determines the latest offset.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsRequest {
     /// The isolation level: [`READ_UNCOMMITTED`] or [`READ_COMMITTED`].
@@ -290,20 +215,8 @@ pub struct ListOffsetsRequest {
     pub parts: Vec<v1::ListOffsetsPart>,
 }
 
-impl From<v1::ListOffsetsRequest> for ListOffsetsRequest {
-    fn from(old: v1::ListOffsetsRequest) -> Self {
-        Self { isolation: READ_UNCOMMITTED, parts: old.parts }
-    }
-}
-
-/// The result of each lookup in request order, as in version 1.
+/// The result of each lookup, in request order.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub struct ListOffsetsResponse {
     pub parts: Vec<v1::ListedPart>,
-}
-
-impl From<v1::ListOffsetsResponse> for ListOffsetsResponse {
-    fn from(old: v1::ListOffsetsResponse) -> Self {
-        Self { parts: old.parts }
-    }
 }

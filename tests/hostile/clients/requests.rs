@@ -9,7 +9,7 @@ use corelog_base::{TimestampMs, TopicId};
 use corelog_record::{BatchBuilder, Codec, iter_batches};
 use corelog_wire::kafka::{self, ApiKey, Encoder, ErrorCode, Message, ResponseHeader};
 use corelog_wire::native::{
-    FrameView, META_BYTES_MAX, NativeFrameLimits, NativeHeader, Outbound, groups, v1,
+    FrameView, META_BYTES_MAX, NativeFrameLimits, NativeHeader, Outbound, groups, v1, v2,
 };
 
 const NATIVE_LIMITS: NativeFrameLimits =
@@ -113,7 +113,7 @@ impl Protocol {
         let batch = builder.finish().freeze();
 
         if self == Self::Native {
-            let request = v1::ProduceRequest {
+            let request = v2::ProduceRequest {
                 acks: -1,
                 timeout_ms: TIMEOUT_MS.into(),
                 parts: vec![v1::ProducePart {
@@ -123,7 +123,7 @@ impl Protocol {
                     bytes: batch.len() as u32,
                 }],
             };
-            return native_request!(request, vec![batch], |response: v1::ProduceResponse, _| {
+            return native_request!(request, vec![batch], |response: v2::ProduceResponse, _| {
                 let part = &response.parts[0];
                 check_code(part.error.to_native()).map(|()| part.base_offset.to_native())
             });
@@ -157,13 +157,14 @@ impl Protocol {
         wait: Duration,
     ) -> Request<i64> {
         if self == Self::Native {
-            let request = v1::FetchRequest {
+            let request = v2::FetchRequest {
                 wait_max_ms: wait.as_millis() as u32,
                 bytes_min: 1,
                 bytes_max,
+                isolation: v2::READ_UNCOMMITTED,
                 parts: vec![fetch_part(topic, offset, bytes_max)],
             };
-            return native_request!(request, Vec::new(), |response: v1::FetchResponse, payload| {
+            return native_request!(request, Vec::new(), |response: v2::FetchResponse, payload| {
                 check_code(response.parts[0].error.to_native()).map(|()| count_batches(payload))
             });
         }
@@ -309,12 +310,13 @@ impl Protocol {
 /// Builds a native subscription from offset 0 with unlimited credit. Each of its frames returns its
 /// number of batches.
 pub(super) fn subscribe(topic: Topic, frame_bytes_max: u32) -> Request<i64> {
-    let request = v1::SubscribeRequest {
+    let request = v2::SubscribeRequest {
         credit_bytes: u64::MAX,
         bytes_max: frame_bytes_max,
+        isolation: v2::READ_UNCOMMITTED,
         parts: vec![fetch_part(topic, 0, frame_bytes_max)],
     };
-    native_request!(request, Vec::new(), |response: v1::SubscribeResponse, payload| {
+    native_request!(request, Vec::new(), |response: v2::SubscribeResponse, payload| {
         check_code(response.error.to_native())?;
         for part in response.parts.iter() {
             check_code(part.fetched.error.to_native())?;

@@ -56,7 +56,7 @@ fn parts() -> Vec<v1::FetchPart> {
 /// A valid request of each kind that needs no coordinator.
 fn valid() -> Vec<Vec<u8>> {
     let batch = single_record_batch(Codec::None, b"value");
-    let produce = v1::ProduceRequest {
+    let produce = v2::ProduceRequest {
         acks: -1,
         timeout_ms: 1000,
         parts: vec![v1::ProducePart {
@@ -67,10 +67,19 @@ fn valid() -> Vec<Vec<u8>> {
         }],
     };
 
-    let fetch =
-        v1::FetchRequest { wait_max_ms: 1, bytes_min: 1, bytes_max: 1 << 20, parts: parts() };
-    let subscribe =
-        v1::SubscribeRequest { credit_bytes: 1 << 20, bytes_max: 1 << 20, parts: parts() };
+    let fetch = v2::FetchRequest {
+        wait_max_ms: 1,
+        bytes_min: 1,
+        bytes_max: 1 << 20,
+        isolation: v2::READ_UNCOMMITTED,
+        parts: parts(),
+    };
+    let subscribe = v2::SubscribeRequest {
+        credit_bytes: 1 << 20,
+        bytes_max: 1 << 20,
+        isolation: v2::READ_UNCOMMITTED,
+        parts: parts(),
+    };
 
     let metadata = v1::MetadataRequest { topics: Some(vec!["fuzzed".into()]), create: false };
     let create = v1::CreateTopicRequest {
@@ -80,18 +89,22 @@ fn valid() -> Vec<Vec<u8>> {
         configs: Vec::new(),
         dry: true,
     };
-    let list = v1::ListOffsetsRequest {
+    let list = v2::ListOffsetsRequest {
+        isolation: v2::READ_UNCOMMITTED,
         parts: vec![v1::ListOffsetsPart { topic: [9; 16], partition: 0, epoch: -1, time: -1 }],
     };
     let credit = v1::CreditRequest { subscription: 1, bytes: 1 };
 
     vec![
         hello(1),
-        frame(1, &v2::ProduceRequest::from(produce.clone()), vec![batch.clone()]),
         frame(1, &produce, vec![batch]),
-        frame(1, &v2::FetchRequest::from(fetch.clone()), Vec::new()),
         frame(1, &fetch, Vec::new()),
         frame(1, &subscribe, Vec::new()),
+        frame(
+            1,
+            &v1::SubscribeRequest { credit_bytes: 1, bytes_max: 1, parts: parts() },
+            Vec::new(),
+        ),
         frame(1, &metadata, Vec::new()),
         frame(1, &create, Vec::new()),
         frame(1, &list, Vec::new()),

@@ -22,40 +22,12 @@ use crate::operation::{FetchResults, FullFetch, WaitLimit, broker_error_code, no
 
 /// The memory to reserve for a decoded request, as a multiple of its frame's size.
 const DECODED_SIZE_FACTOR: u64 = 4;
-/// The most partitions in a Fetch of version 2. Each takes 56 bytes of the response, plus some for
-/// aborted transactions.
+/// The most partitions in a Fetch. Each takes 56 bytes of the response, plus some for aborted
+/// transactions.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
-/// Handles version 1 of Fetch, which always reads uncommitted records.
-pub(in super::super) async fn handle_v1(call: &mut NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call.reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR).await;
-    let wait_limit = call.prepare_wait(credit);
-    let view = call.view()?;
-    let request = view.read::<v1::FetchRequest>()?;
-
-    let full_fetch = FullFetch {
-        parts: request.parts.iter().map(|p| Ok(decode_fetch_part(p))).collect(),
-        options: FetchOptions {
-            source: FetchSource::Leader,
-            isolation: Isolation::Uncommitted,
-            wait_max: Duration::from_millis(u64::from(request.wait_max_ms.to_native())),
-            bytes_min: u64::from(request.bytes_min.to_native()),
-            bytes_max: u64::from(request.bytes_max.to_native()),
-            soft_bytes_max: call.session.account().fetch_bytes_max(),
-        },
-        acl_revision: None,
-    };
-    let FetchResults { outcomes, credit } = run_fetch(call, full_fetch, wait_limit).await;
-
-    let mut payload = FetchPayload::default();
-    let parts =
-        outcomes.into_iter().map(|outcome| fetched_to_v1(payload.append(outcome))).collect();
-    let reply = call.reply_with_payload(&v1::FetchResponse { parts }, payload.batches);
-    Ok(attach_credit(reply, credit))
-}
-
-/// Handles version 2 of Fetch, which adds the isolation level.
-pub(in super::super) async fn handle_v2(call: &mut NativeCall) -> Result<Reply, MalformedFrame> {
+/// Handles Fetch: responds with each partition's batches, or with its error.
+pub(in super::super) async fn handle(call: &mut NativeCall) -> Result<Reply, MalformedFrame> {
     let credit = call.reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR).await;
     let wait_limit = call.prepare_wait(credit);
     let view = call.view()?;
@@ -202,16 +174,5 @@ impl FetchPayload {
                 }
             }
         }
-    }
-}
-
-/// Converts a partition's response entry to version 1, which has no transaction fields.
-pub(in super::super) fn fetched_to_v1(fetched: v2::FetchedPart) -> v1::FetchedPart {
-    v1::FetchedPart {
-        error: fetched.error,
-        high_watermark: fetched.high_watermark,
-        log_start: fetched.log_start,
-        position: fetched.position,
-        bytes: fetched.bytes,
     }
 }

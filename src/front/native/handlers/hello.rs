@@ -113,7 +113,10 @@ pub(in super::super) fn reply_unsupported(call: &NativeCall) -> Reply {
     let version = call.header.version;
     let message = match Api::from_number(api).map(Api::range) {
         Some(ApiRange { min, max, .. }) => {
-            format!("api {api} is supported in versions {min} to {max}, and not in {version}")
+            let advice = if (1..min).contains(&version) { ": upgrade the client" } else { "" };
+            format!(
+                "api {api} is supported in versions {min} to {max}, and not in {version}{advice}"
+            )
         }
         None => format!("there is no api {api}"),
     };

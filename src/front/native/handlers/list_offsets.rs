@@ -6,7 +6,7 @@ use corelog_broker::{
 };
 use corelog_wire::kafka::ErrorCode;
 use corelog_wire::native::v1::{ArchivedListOffsetsPart, ListedPart};
-use corelog_wire::native::{v1, v2};
+use corelog_wire::native::v2;
 
 use super::super::call::{MalformedFrame, NativeCall};
 use super::fetch::decode_isolation;
@@ -23,18 +23,8 @@ const EARLIEST_TIMESTAMP: i64 = -2;
 /// The special timestamp that requests the offset of the record with the highest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
 
-/// Handles version 1 of ListOffsets, which includes uncommitted records.
-pub(in super::super) async fn handle_v1(call: &NativeCall) -> Result<Reply, MalformedFrame> {
-    let _credit = call.reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR).await;
-    let view = call.view()?;
-    let request = view.read::<v1::ListOffsetsRequest>()?;
-
-    let parts = look_up_offsets(call, &request.parts, Isolation::Uncommitted).await;
-    Ok(call.reply(&v1::ListOffsetsResponse { parts }))
-}
-
-/// Handles version 2 of ListOffsets, which adds the isolation level.
-pub(in super::super) async fn handle_v2(call: &NativeCall) -> Result<Reply, MalformedFrame> {
+/// Handles ListOffsets: responds with one offset or error per partition.
+pub(in super::super) async fn handle(call: &NativeCall) -> Result<Reply, MalformedFrame> {
     let _credit = call.reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR).await;
     let view = call.view()?;
     let request = view.read::<v2::ListOffsetsRequest>()?;

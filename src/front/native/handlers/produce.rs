@@ -9,7 +9,7 @@ use corelog_coordinator::transactions::TxnProtocol;
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::v1::ArchivedProducePart;
 use corelog_wire::native::{
-    FrameView, META_BYTES_MAX, Outbound, check_payload_ranges, transactions, v1, v2,
+    FrameView, META_BYTES_MAX, Outbound, check_payload_ranges, transactions, v2,
 };
 use smallvec::{SmallVec, smallvec};
 
@@ -24,7 +24,7 @@ use crate::operation::{
 /// The shortest time that a request with `acks=1` waits for its commit, because such clients may
 /// send any timeout.
 const COMMIT_WAIT_MIN: Duration = Duration::from_secs(30);
-/// The most batches in a request: as many as fit a response of version 2, at 32 bytes each.
+/// The most batches in a request: as many as fit a response, at 32 bytes each.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 32 - 1;
 /// The value of `acks` that waits for the in-sync replicas.
 const ACKS_ALL: i16 = -1;
@@ -49,32 +49,10 @@ pub(in super::super) struct DecodedProduce<'v> {
     parts: &'v [ArchivedProducePart],
 }
 
-/// Version 1 of Produce, whose response has only an error code and a base offset per batch.
-pub(in super::super) enum V1 {}
-/// Version 2 of Produce, whose response adds the log start offset and the append time.
+/// Version 2 of Produce, which is for batches outside of transactions.
 pub(in super::super) enum V2 {}
 /// Version 3 of Produce, whose request adds a transactional id.
 pub(in super::super) enum V3 {}
-
-impl ProduceVersion for V1 {
-    type Response = v1::ProduceResponse;
-
-    fn decode_request<'v>(view: &'v FrameView<'_>) -> Result<DecodedProduce<'v>, MalformedFrame> {
-        let request = view.read::<v1::ProduceRequest>()?;
-        Ok(DecodedProduce {
-            transactional_id: None,
-            acks: request.acks.to_native(),
-            timeout: Duration::from_millis(u64::from(request.timeout_ms.to_native())),
-            parts: &request.parts,
-        })
-    }
-
-    fn build_response(parts: impl Iterator<Item = v2::ProducedPart>) -> v1::ProduceResponse {
-        let parts =
-            parts.map(|part| v1::ProducedPart { error: part.error, base_offset: part.base_offset });
-        v1::ProduceResponse { parts: parts.collect() }
-    }
-}
 
 impl ProduceVersion for V2 {
     type Response = v2::ProduceResponse;

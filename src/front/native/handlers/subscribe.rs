@@ -18,7 +18,7 @@ use futures_lite::future::or;
 use super::super::call::{MalformedFrame, NativeCall, encode_response};
 use super::super::context::NativeContext;
 use super::super::subscriptions::{PARTITION_BYTES, SubscriptionSlot, SubscriptionTable};
-use super::fetch::{FetchPayload, decode_fetch_part, decode_isolation, fetched_to_v1};
+use super::fetch::{FetchPayload, decode_fetch_part, decode_isolation};
 use crate::connection::{ClientSession, FetcherSlot, OutOfBandReply, PushSender, ResponseFrame};
 use crate::operation::{
     ConnectionThrottle, FetchResults, FullFetch, SubscriptionPacer, count_delivered,
@@ -28,7 +28,7 @@ use crate::operation::{
 /// The protocol version of a subscription's request and frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in super::super) enum SubscribeVersion {
-    /// Always reads uncommitted records.
+    /// Always reads uncommitted records. Only `corelog bench` of 0.6 sends it.
     V1,
     /// Adds the isolation level, the last stable offset and aborted transactions.
     V2,
@@ -474,7 +474,13 @@ fn encode_frame(
         SubscribeVersion::V1 => {
             let parts = parts.into_iter().map(|sent| v1::PushedPart {
                 part: sent.part,
-                fetched: fetched_to_v1(sent.fetched),
+                fetched: v1::FetchedPart {
+                    error: sent.fetched.error,
+                    high_watermark: sent.fetched.high_watermark,
+                    log_start: sent.fetched.log_start,
+                    position: sent.fetched.position,
+                    bytes: sent.fetched.bytes,
+                },
             });
             let message = v1::SubscribeResponse { error, parts: parts.collect() };
 

@@ -39,8 +39,7 @@ impl TransactionalBuilder {
     /// Safe, but the earlier producer may have been fenced.
     ///
     /// # Errors
-    /// As [`ProducerBuilder::build`]; a forbidden id; `Unsupported` if the broker has no native
-    /// transactions.
+    /// As [`ProducerBuilder::build`], or a forbidden id.
     pub async fn build(self) -> Result<TransactionalProducer, Error> {
         if !(1..=ID_BYTES_MAX).contains(&self.transactional_id.len()) {
             let context = format!("a transactional id has 1 to {ID_BYTES_MAX} bytes");

@@ -8,14 +8,13 @@ use corelog_record::BatchHeader;
 use corelog_wire::kafka::ErrorCode;
 
 use super::{Transaction, TransactionalProducer};
-use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, ranges, soon};
+use crate::testing::{FORBIDDEN, FakeBroker, InjectedFault, TOPIC, lock, soon};
 use crate::{Error, Kind, Record};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 async fn start(retry_for: Duration) -> (FakeBroker, TransactionalProducer) {
     let fake = FakeBroker::start(1, 1).await;
-    fake.change(|state| state.ranges = ranges(3));
     let client = fake.builder().retry_for(retry_for).connect().await.unwrap();
     let producer = client.producer(TOPIC).delivery_timeout(DAY);
     (fake, producer.transactional("id").build().await.unwrap())

@@ -31,26 +31,29 @@ async fn client_and_topic(node: &TestNode) -> (Client, [u8; 16]) {
     (Client::connect(node, 0).await, id.0)
 }
 
+/// The client library of 0.6 offers each API from version 1, and pings with Metadata 1. The
+/// benchmark of 0.6 subscribes with version 1.
 #[test]
-fn a_client_one_version_behind_works() {
+fn the_clients_of_the_previous_release_work() {
     check(|node| async move {
         let (mut client, id) = client_and_topic(&node).await;
-        for api in [Api::Produce, Api::Fetch, Api::Subscribe, Api::ListOffsets] {
-            let ours = ApiVersionRange { api: api.number(), min: 1, max: 1 };
-            assert_eq!(agreed(&mut client, ours).await, Some(1));
+        for (api, max) in
+            [(Api::Produce, 3), (Api::Metadata, 2), (Api::Subscribe, 2), (Api::ListOffsets, 2)]
+        {
+            let ours = ApiVersionRange { api: api.number(), min: 1, max };
+            assert_eq!(agreed(&mut client, ours).await, Some(max));
         }
 
-        let one = batch(&["one"]).freeze();
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: 5000, parts: produce(id, 0, one.len()).parts };
-        let answer = client.call_with_payload(&request, vec![one]).await;
-        let view = answer.view();
-        let response = view.read::<ProduceResponse>().unwrap();
-        assert_eq!(response.parts[0].error, 0);
+        let pong = client.call(&MetadataRequest { topics: Some(Vec::new()), create: false }).await;
+        assert_eq!(pong.view().read::<MetadataResponse>().unwrap().error, 0);
 
-        let (error, found) = client.fetch(id, 0, 0).await;
-        assert_eq!(error, 0);
-        assert_eq!(values(&found), [(0, "one".to_owned())]);
+        assert_eq!(client.produce(id, 0, &batch(&["one"])).await, (0, 0));
+        let request =
+            SubscribeRequest { credit_bytes: 1, bytes_max: 1, parts: vec![part(id, 0, 0)] };
+        client.send(&request, Vec::new()).await;
+        let pushed = client.read_frame().await.unwrap();
+        assert_eq!(pushed.view().read::<SubscribeResponse>().unwrap().error, 0);
+        assert_eq!(values(pushed.payload()), [(0, "one".to_owned())]);
     });
 }
 
@@ -91,8 +94,11 @@ fn what_is_not_spoken_is_answered_with_what_is() {
     check(|node| async move {
         let mut client = Client::connect(&node, 0).await;
         for (api, version, words) in [
-            (6, 4, "api 6 is supported in versions 1 to 3, and not in 4"),
-            (6, 0, "api 6 is supported in versions 1 to 3, and not in 0"),
+            (6, 4, "api 6 is supported in versions 2 to 3, and not in 4"),
+            (6, 0, "api 6 is supported in versions 2 to 3, and not in 0"),
+            (6, 1, "api 6 is supported in versions 2 to 3, and not in 1: upgrade the client"),
+            (7, 1, "api 7 is supported in versions 2 to 2, and not in 1: upgrade the client"),
+            (11, 1, "api 11 is supported in versions 2 to 2, and not in 1: upgrade the client"),
             (1, 3, "api 1 is supported in versions 1 to 2, and not in 3"),
             (8, 3, "api 8 is supported in versions 1 to 2, and not in 3"),
             (12, 2, "api 12 is supported in versions 1 to 1, and not in 2"),
@@ -158,15 +164,14 @@ fn frames_that_contradict_themselves_close_the_connection() {
     });
 }
 
-/// Version 2 tells where committed records end, and version 1 is as it was.
 #[test]
-fn version_2_tells_what_is_committed() {
+fn reads_report_the_last_stable_offset() {
     check(|node| async move {
         let (mut client, id) = client_and_topic(&node).await;
         client.produce(id, 0, &batch(&["one"])).await;
 
         for isolation in [v2::READ_UNCOMMITTED, v2::READ_COMMITTED] {
-            let request = v2::FetchRequest { isolation, ..fetch(id, 0, 0).into() };
+            let request = v2::FetchRequest { isolation, ..fetch(id, 0, 0) };
             let answer = client.call(&request).await;
             let view = answer.view();
             let response = view.read::<v2::FetchResponse>().unwrap();

@@ -2,8 +2,8 @@
 
 use corelog_auth::{ClientCredentials, ClientLogin, ClientStep, ExposeSecret, ScramHash};
 use corelog_rt::timeout;
-use corelog_wire::native::v1::{CreateTopicRequest, HelloRequest, HelloResponse, SubscribeRequest};
-use corelog_wire::native::v2::{LoginRequest, LoginResponse};
+use corelog_wire::native::v1::{CreateTopicRequest, HelloRequest, HelloResponse};
+use corelog_wire::native::v2::{LoginRequest, LoginResponse, READ_UNCOMMITTED, SubscribeRequest};
 use corelog_wire::native::{Api, HEADER_BYTES, Outbound};
 
 use crate::fixtures::logins::{SECOND, bearer, check, check_with, plain, scram, set_password};
@@ -53,8 +53,12 @@ async fn subscriber(node: &TestNode, credentials: &ClientCredentials) -> Client 
     let id = answer.view().read::<HelloResponse>().unwrap().topics[0].id;
 
     node.runtime().sleep(SECOND / 10).await;
-    let request =
-        SubscribeRequest { credit_bytes: 1 << 20, bytes_max: 1 << 20, parts: vec![part(id, 0, 0)] };
+    let request = SubscribeRequest {
+        credit_bytes: 1 << 20,
+        bytes_max: 1 << 20,
+        isolation: READ_UNCOMMITTED,
+        parts: vec![part(id, 0, 0)],
+    };
     client.send(&request, Vec::new()).await;
     client
 }

@@ -2,6 +2,7 @@
 
 use corelog_cluster::QuotaKind;
 use corelog_wire::native::v1::*;
+use corelog_wire::native::v2::{READ_UNCOMMITTED, SubscribeRequest};
 use futures_lite::future::zip;
 
 use crate::fixtures::native::{Client, part};
@@ -70,6 +71,7 @@ fn a_subscription_reaches_its_rate_and_its_connection_goes_on() {
         let subscribe = SubscribeRequest {
             credit_bytes: 1 << 40,
             bytes_max: 1 << 20,
+            isolation: READ_UNCOMMITTED,
             parts: vec![part(id.0, 0, 0)],
         };
         let subscription = client.send(&subscribe, Vec::new()).await;

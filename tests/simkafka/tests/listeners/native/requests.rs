@@ -157,30 +157,21 @@ fn a_produce_answers_each_part_in_its_version() {
             place([5; 16], 0, 2 * bytes),
             place(id.0, 99, 3 * bytes),
         ];
-        let payload = || {
-            vec![
-                good.clone().freeze(),
-                bad.clone().freeze(),
-                Bytes::from([&good[..], &good].concat()),
-            ]
-        };
+        let payload = vec![
+            good.clone().freeze(),
+            bad.clone().freeze(),
+            Bytes::from([&good[..], &good].concat()),
+        ];
         let errors = [NONE, 2, 100, UNKNOWN_TOPIC];
 
-        let request = ProduceRequest { acks: 1, timeout_ms: 0, parts };
-        let answer = client.call_with_payload(&request, payload()).await;
-        let view = answer.view();
-        let response = view.read::<ProduceResponse>().unwrap();
-        let found: Vec<i16> = response.parts.iter().map(|p| p.error.to_native()).collect();
-        assert_eq!(found, errors);
-        assert_eq!(response.parts[0].base_offset, 0);
-
-        let answer = client.call_with_payload(&v2::ProduceRequest::from(request), payload()).await;
+        let request = v2::ProduceRequest { acks: 1, timeout_ms: 0, parts };
+        let answer = client.call_with_payload(&request, payload).await;
         let view = answer.view();
         let response = view.read::<v2::ProduceResponse>().unwrap();
         let found: Vec<i16> = response.parts.iter().map(|p| p.error.to_native()).collect();
         assert_eq!(found, errors);
         let first = &response.parts[0];
-        assert_eq!((first.base_offset.to_native(), first.log_start.to_native()), (1, 0));
+        assert_eq!((first.base_offset.to_native(), first.log_start.to_native()), (0, 0));
         assert!(first.append_time > 0);
     });
 }
@@ -234,7 +225,7 @@ fn a_fetch_waits_for_records_and_tells_errors() {
         let mut writer = Client::connect(&node, 1).await;
 
         let started = node.runtime().now();
-        let request = FetchRequest { wait_max_ms: 60_000, ..fetch(id.0, 2, 0) };
+        let request = v2::FetchRequest { wait_max_ms: 60_000, ..fetch(id.0, 2, 0) };
         reader.send(&request, Vec::new()).await;
         node.runtime().sleep(Duration::from_secs(1)).await;
 
@@ -243,12 +234,12 @@ fn a_fetch_waits_for_records_and_tells_errors() {
         assert!(node.runtime().now().since(started) < Duration::from_secs(2));
 
         let view = answer.view();
-        let response = view.read::<FetchResponse>().unwrap();
+        let response = view.read::<v2::FetchResponse>().unwrap();
         let fetched = &response.parts[0];
         assert_eq!((fetched.high_watermark.to_native(), fetched.log_start.to_native()), (1, 0));
         assert_eq!(values(answer.fetched_bytes(fetched)), [(0, "late".to_owned())]);
 
-        let wrong = FetchRequest {
+        let wrong = v2::FetchRequest {
             parts: vec![
                 part(id.0, 0, 7),
                 part([1; 16], 0, 0),
@@ -258,7 +249,7 @@ fn a_fetch_waits_for_records_and_tells_errors() {
         };
         let answer = reader.call(&wrong).await;
         let view = answer.view();
-        let response = view.read::<FetchResponse>().unwrap();
+        let response = view.read::<v2::FetchResponse>().unwrap();
         let errors: Vec<i16> = response.parts.iter().map(|p| p.error.to_native()).collect();
         assert_eq!(errors, [1, 100, 75]);
     });
@@ -274,13 +265,14 @@ fn offsets_are_found_by_place_and_time() {
         }
 
         let ask = |time| ListOffsetsPart { topic: id.0, partition: 1, epoch: -1, time };
-        let request = ListOffsetsRequest {
+        let request = v2::ListOffsetsRequest {
+            isolation: v2::READ_UNCOMMITTED,
             parts: [-1, -2, -3, 1_600_000_000_000, i64::MAX, -9].map(ask).to_vec(),
         };
 
         let answer = client.call(&request).await;
         let view = answer.view();
-        let response = view.read::<ListOffsetsResponse>().unwrap();
+        let response = view.read::<v2::ListOffsetsResponse>().unwrap();
         let found = response.parts.iter().map(|p| (p.error.to_native(), p.offset.to_native()));
         let expected = [(0, 6), (0, 0), (0, 0), (0, 0), (0, -1), (42, -1)];
         assert_eq!(found.collect::<Vec<_>>(), expected);

@@ -6,7 +6,7 @@ use corelog_cluster::AclOperation::*;
 use corelog_wire::native::{Api, FLAG_MORE, v1, v2};
 
 use crate::fixtures::guarded::{AclNode, ResourceAccess, check_with_acls, cluster, topic};
-use crate::fixtures::native::{Client, ReceivedFrame, fetch, part, produce};
+use crate::fixtures::native::{Client, ReceivedFrame, part};
 use crate::fixtures::node::{batch, transactional_batch};
 
 const FORBIDDEN: i16 = 29;
@@ -150,23 +150,7 @@ async fn ask_partition(client: &mut Client, api: Api, version: u16, id: [u8; 16]
     let isolation = 0;
 
     match (api, version) {
-        (Api::Produce, 1) => {
-            let request = v1::ProduceRequest {
-                acks: -1,
-                timeout_ms: 5000,
-                parts: produce(id, 0, records.len()).parts,
-            };
-            read!(
-                client.call_with_payload(&request, vec![records]).await,
-                v1::ProduceResponse,
-                |r| r.parts[0].error.to_native()
-            )
-        }
         (Api::Produce, 2) => (client.produce(id, 0, &records).await.0, 0),
-        (Api::Fetch, 1) => read!(client.call(&fetch(id, 0, 0)).await, v1::FetchResponse, |r| r
-            .parts[0]
-            .error
-            .to_native()),
         (Api::Fetch, 2) => {
             let request =
                 v2::FetchRequest { wait_max_ms: 0, bytes_min: 1, bytes_max, isolation, parts };
@@ -191,12 +175,6 @@ async fn ask_offsets_or_subscribe(
     subscribe: v2::SubscribeRequest,
 ) -> (i16, usize) {
     match call {
-        (Api::ListOffsets, 1) => {
-            let request = v1::ListOffsetsRequest { parts };
-            read!(client.call(&request).await, v1::ListOffsetsResponse, |r| r.parts[0]
-                .error
-                .to_native())
-        }
         (Api::ListOffsets, 2) => {
             let request = v2::ListOffsetsRequest { isolation: 0, parts };
             read!(client.call(&request).await, v2::ListOffsetsResponse, |r| r.parts[0]
@@ -316,9 +294,9 @@ async fn news(client: &mut Client) -> (Vec<(u32, i16)>, usize) {
         let answer = client.read_frame().await.unwrap();
         let is_last = answer.header.flags & FLAG_MORE == 0;
         let each =
-            |sent: &v1::ArchivedPushedPart| (sent.part.to_native(), sent.fetched.error.to_native());
+            |sent: &v2::ArchivedPushedPart| (sent.part.to_native(), sent.fetched.error.to_native());
         let told: (Vec<_>, _) =
-            read!(answer, v1::SubscribeResponse, |r| r.parts.iter().map(each).collect());
+            read!(answer, v2::SubscribeResponse, |r| r.parts.iter().map(each).collect());
         if is_last || !told.0.is_empty() {
             return told;
         }
@@ -338,7 +316,10 @@ fn a_subscription_loses_the_topics_that_are_taken_away() {
         // The credit is spent by one batch.
         let parts = vec![part(a, 0, 0), part(b, 0, 0)];
         reader
-            .send(&v1::SubscribeRequest { credit_bytes: 1, bytes_max: 1 << 20, parts }, Vec::new())
+            .send(
+                &v2::SubscribeRequest { credit_bytes: 1, bytes_max: 1 << 20, isolation: 0, parts },
+                Vec::new(),
+            )
             .await;
         rt.sleep(Duration::from_millis(2500)).await;
 

@@ -5,6 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use corelog_rt::timeout;
 use corelog_wire::native::v1::*;
+use corelog_wire::native::v2::{
+    FetchRequest, READ_UNCOMMITTED, SubscribeRequest, SubscribeResponse,
+};
 use corelog_wire::native::{FLAG_MORE, FLAG_RESPONSE};
 
 use crate::fixtures::native::{Client, ReceivedFrame, fetch, part, produce};
@@ -14,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MORE: u8 = FLAG_RESPONSE | FLAG_MORE;
 
 fn subscribe(credit_bytes: u64, parts: Vec<FetchPart>) -> SubscribeRequest {
-    SubscribeRequest { credit_bytes, bytes_max: 1 << 20, parts }
+    SubscribeRequest { credit_bytes, bytes_max: 1 << 20, isolation: READ_UNCOMMITTED, parts }
 }
 
 /// Of one part.
