@@ -2,10 +2,6 @@
 
 use crate::{MirrorReport, MirrorRole};
 
-/// The start of the remedy that version 0.3.0 appends to its message instead of sending a cause.
-/// That remedy is wrong for a promoted topic, so it is replaced.
-const LEGACY_REMEDY: &str = ". The mirror keeps its records: use them";
-
 /// The kind of problem that a mirror report describes. The numbers are sent, so they must not
 /// change.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -102,13 +98,9 @@ impl MirrorCause {
 impl MirrorReport {
     /// Returns the message followed by its remedy, for the cluster in which the topic has `role`.
     pub fn explain(&self, role: MirrorRole, cluster_id: &str) -> String {
-        let (message, remedy) = match self.message.split_once(LEGACY_REMEDY) {
-            Some((message, _)) => (message, Some(start_over_remedy(role, cluster_id))),
-            None => (self.message.as_str(), self.cause.remedy(role, cluster_id)),
-        };
-        match remedy {
-            Some(remedy) => format!("{}. {remedy}", message.trim_end_matches('.')),
-            None => message.to_owned(),
+        match self.cause.remedy(role, cluster_id) {
+            Some(remedy) => format!("{}. {remedy}", self.message.trim_end_matches('.')),
+            None => self.message.clone(),
         }
     }
 }
@@ -136,18 +128,14 @@ mod tests {
 
     #[test]
     fn a_primary_is_never_advised_to_delete_its_topic() {
-        let legacy = format!("a gap{LEGACY_REMEDY}, or delete the mirrored topic to start over");
-        for (cause, message) in
-            [(MirrorCause::Tombstones, "a gap".to_owned()), (MirrorCause::Other, legacy)]
-        {
-            let report = MirrorReport { cause, message, ..MirrorReport::default() };
+        let cause = MirrorCause::Tombstones;
+        let report = MirrorReport { cause, message: "a gap".to_owned(), ..MirrorReport::default() };
 
-            let at_standby = report.explain(MirrorRole::Mirror, "A");
-            assert!(at_standby.contains("delete the mirrored topic at cluster A"));
+        let at_standby = report.explain(MirrorRole::Mirror, "A");
+        assert!(at_standby.contains("delete the mirrored topic at cluster A"));
 
-            let at_primary = report.explain(MirrorRole::Writable, "B");
-            assert!(at_primary.starts_with("a gap. Keep the topic at cluster B"));
-            assert!(!at_primary.contains("delete the mirrored topic"));
-        }
+        let at_primary = report.explain(MirrorRole::Writable, "B");
+        assert!(at_primary.starts_with("a gap. Keep the topic at cluster B"));
+        assert!(!at_primary.contains("delete the mirrored topic"));
     }
 }

@@ -9,8 +9,9 @@ use corelog_wire::kafka::{
     ElectLeadersResponse, Encoder, ErrorCode, FetchResponse, FetchableTopicResponse,
     LeaderIdAndEpoch, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse, Message, MetadataRequest, MetadataResponse, MetadataResponseBroker,
-    MetadataResponsePartition, MetadataResponseTopic, PartitionData, PartitionProduceResponse,
-    ProduceResponse, ReplicaElectionResult, RequestHeader, TopicProduceResponse,
+    MetadataResponsePartition, MetadataResponseTopic, MirrorPairResponse, PartitionData,
+    PartitionProduceResponse, ProduceResponse, ReplicaElectionResult, RequestHeader,
+    TopicProduceResponse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -44,6 +45,7 @@ pub(crate) async fn send_api_versions(socket: &mut TcpStream, frame: &[u8]) {
     let supported = [
         (ApiKey::ListOffsets, 1),
         (ApiKey::ElectLeaders, 2),
+        (ApiKey::MirrorPair, 0),
         // As in Kafka 3.0, only Metadata has topic ids.
         (ApiKey::Metadata, 11),
         (ApiKey::Fetch, 12),
@@ -140,6 +142,10 @@ async fn serve(
             Some(ApiKey::ElectLeaders) => {
                 let request = ElectLeadersRequest::decode(header.version, body).unwrap();
                 encode_response(ApiKey::ElectLeaders, &header, &election_response(&request))
+            }
+            // As from a cluster that stores no facts of mirrors.
+            Some(ApiKey::MirrorPair) => {
+                encode_response(ApiKey::MirrorPair, &header, &MirrorPairResponse::default())
             }
             Some(ApiKey::Produce) => {
                 let epoch = request_counts.produce.fetch_add(1, Ordering::Relaxed) + 1;

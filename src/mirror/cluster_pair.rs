@@ -20,7 +20,8 @@ impl ClusterPair {
     /// Reads the ids of both clusters, and checks whether the source supports mirror roles.
     ///
     /// # Errors
-    /// `Invalid` if both clients lead to the same cluster. `Client` if a request fails.
+    /// `Invalid` if both clients lead to the same cluster. `Client` if a request fails, or a
+    /// corelog cluster is too old for a safe switch.
     pub async fn identify(source: Client, destination: Client) -> Result<Self, Error> {
         let source_cluster_id = read_cluster_id(&source, "source").await?;
         let destination_cluster_id = read_cluster_id(&destination, "destination").await?;
@@ -36,6 +37,13 @@ impl ClusterPair {
             Err(error) if error.kind == ClientErrorKind::Unsupported => false,
             Err(error) => return Err(Error::from_client(error, "list the source's mirrors")),
         };
+
+        if source_has_roles {
+            let checked = source.check_mirror_support().await;
+            checked.map_err(|error| Error::from_client(error, "check the source"))?;
+        }
+        let checked = destination.check_mirror_support().await;
+        checked.map_err(|error| Error::from_client(error, "check the destination"))?;
 
         Ok(Self {
             source,

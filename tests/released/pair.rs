@@ -35,7 +35,7 @@ pub(crate) async fn check(name: &str, node: &NodeClient, expected: &Value) {
 /// Returns each pattern with its source, and with the topics that it warns of.
 async fn patterns(node: &NodeClient) -> Value {
     let mut found = json!({});
-    for (pattern, topics) in node.client.pair_patterns().await.unwrap().unwrap() {
+    for (pattern, topics) in node.client.pair_patterns().await.unwrap() {
         let findings = topics.iter().map(|topic| json!([topic.topic, topic.message, topic.remedy]));
         found[&pattern.pattern] = json!({
             "source": pattern.source_cluster,
@@ -81,7 +81,7 @@ async fn check_topic_configs(name: &str, node: &NodeClient, expected: &Value) {
 
 /// Returns a group's offsets with their authors, and the mirror's notes on them.
 async fn authors(node: &NodeClient, group: &str) -> Value {
-    let found = node.client.authored_offsets(group).await.unwrap().unwrap();
+    let found = node.client.authored_offsets(group).await.unwrap();
 
     let offsets = found.offsets.iter().map(|(at, ((offset, metadata), author))| {
         let author = match author {

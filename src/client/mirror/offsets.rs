@@ -45,21 +45,13 @@ pub struct OffsetNoteChange {
 }
 
 impl Client {
-    /// Returns a group's offsets with their authors and notes. Returns `None` from Kafka, and from
-    /// corelog below feature level 7.
+    /// Returns a group's offsets with their authors and notes.
     ///
     /// # Errors
-    /// If the cluster cannot be reached, or refuses the request.
-    pub async fn authored_offsets(&self, group: &str) -> Result<Option<AuthoredOffsets>, Error> {
+    /// If the cluster cannot be reached, doesn't run corelog, or refuses the request.
+    pub async fn authored_offsets(&self, group: &str) -> Result<AuthoredOffsets, Error> {
         let request = MirrorOffsetsRequest { group_id: group, ..Default::default() };
-        let reply = match self.call_group_coordinator(group, &request, decode_error_code).await {
-            Ok((_, reply)) => reply,
-            Err(Error {
-                kind: ErrorKind::Unsupported | ErrorKind::Broker(ErrorCode::UNSUPPORTED_VERSION),
-                ..
-            }) => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let (_, reply) = self.call_group_coordinator(group, &request, decode_error_code).await?;
 
         let response: MirrorOffsetsResponse<'_> = reply.decode()?;
         let mut authored = AuthoredOffsets::default();
@@ -77,7 +69,7 @@ impl Client {
                 .insert(TopicPartition::from_wire(row.topic, row.partition), row.note.to_vec());
         }
 
-        Ok(Some(authored))
+        Ok(authored)
     }
 
     /// Commits or deletes a group's mirrored offsets, each only if its conditions hold. A later

@@ -25,24 +25,32 @@ pub struct TopicMirrorConfig {
 }
 
 impl Client {
-    /// Lists the patterns that select topics to mirror. Returns `None` from Kafka, and from corelog
-    /// below feature level 7.
+    /// Checks that the cluster stores all that a safe switch between clusters needs. This needs no
+    /// ACL, and no controller quorum.
+    ///
+    /// # Errors
+    /// `Unsupported` if it doesn't. Also if the cluster cannot be reached.
+    pub async fn check_mirror_support(&self) -> Result<(), Error> {
+        let request = MirrorPairRequest::default();
+        let reply = self.with_retries(|| self.call_any_broker(&request)).await;
+        check_complete(&reply.map_err(explain_unsupported)?, 0, 0)
+    }
+
+    /// Lists the patterns that select topics to mirror.
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
-    pub async fn pair_patterns(&self) -> Result<Option<PairPatterns>, Error> {
+    pub async fn pair_patterns(&self) -> Result<PairPatterns, Error> {
         let request = MirrorPairRequest { list_patterns: true, ..Default::default() };
-        let Some(reply) = self.read_mirror_pair(request).await? else {
-            return Ok(None);
-        };
+        let reply = self.call_mirror_pair(request).await?;
 
         let response: MirrorPairResponse<'_> = reply.decode()?;
         let patterns = response.patterns.iter().map(|pattern| pattern.to_pattern());
-        Ok(Some(patterns.collect()))
+        Ok(patterns.collect())
     }
 
     /// Returns the exclusion and source settings of each topic, with every change from before the
-    /// call. Each topic has its own outcome. The map is empty if the cluster cannot store them.
+    /// call. Each topic has its own outcome.
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.
@@ -53,9 +61,7 @@ impl Client {
         let mut configs = BTreeMap::new();
         for chunk in names.chunks(MirrorPairRequest::PARTS_MAX) {
             let request = MirrorPairRequest { topics: chunk.to_vec().into(), ..Default::default() };
-            let Some(reply) = self.read_mirror_pair(request).await? else {
-                return Ok(BTreeMap::new());
-            };
+            let reply = self.call_mirror_pair(request).await?;
 
             let response: MirrorPairResponse<'_> = reply.decode()?;
             for (name, result) in chunk.iter().zip(response.topics.iter()) {
@@ -103,24 +109,6 @@ impl Client {
         Ok(outcomes)
     }
 
-    /// Sends a MirrorPair request that only reads. Returns `None` if the cluster cannot store the
-    /// mirror's configuration.
-    async fn read_mirror_pair(
-        &self,
-        request: MirrorPairRequest<'_>,
-    ) -> Result<Option<Reply>, Error> {
-        let reply = match self.call_mirror_pair(request).await {
-            Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
-            reply => reply?,
-        };
-
-        let stores_facts = {
-            let response: MirrorPairResponse<'_> = reply.decode()?;
-            response.stores_facts
-        };
-        Ok(stores_facts.then_some(reply))
-    }
-
     /// Sends MirrorPair to the controller, and retries until each part has a final outcome.
     async fn call_mirror_pair(&self, mut request: MirrorPairRequest<'_>) -> Result<Reply, Error> {
         let wait = self.options().request_timeout;
@@ -130,7 +118,7 @@ impl Client {
         let request: &dyn AnyRequest = &request;
 
         self.with_retries(move || async move {
-            let reply = self.call_controller(request, wait).await?;
+            let reply = self.call_controller(request, wait).await.map_err(explain_unsupported)?;
             check_complete(&reply, change_count, topic_count)?;
             Ok(reply)
         })
@@ -138,11 +126,26 @@ impl Client {
     }
 }
 
+/// Returns the error for a cluster that can't store what a safe switch between clusters needs.
+fn unsupported_error() -> Error {
+    let message = "mirroring needs corelog at feature level 7 or higher. If this is an older corelog, \
+                   upgrade it and run 'corelog cluster upgrade finalize'";
+    Error::new(ErrorKind::Unsupported, message)
+}
+
+/// Replaces the error about a missing API with [`unsupported_error`].
+fn explain_unsupported(error: Error) -> Error {
+    if error.kind == ErrorKind::Unsupported { unsupported_error() } else { error }
+}
+
 /// Checks that a MirrorPair response has a decision for each change, and a result for each topic.
 fn check_complete(reply: &Reply, change_count: usize, topic_count: usize) -> Result<(), Error> {
     let context = || "request the mirror's configuration".to_owned();
     let response: MirrorPairResponse<'_> = reply.decode()?;
     check_code(response.error_code, response.error_message, context)?;
+    if !response.stores_facts {
+        return Err(unsupported_error());
+    }
 
     if response.changes.len() != change_count || response.topics.len() != topic_count {
         let message = "the response about the mirror's configuration doesn't match the request";
@@ -153,4 +156,20 @@ fn check_complete(reply: &Reply, change_count: usize, topic_count: usize) -> Res
     let mut codes = response.changes.iter().map(|result| result.error_code);
     let code = codes.find(|code| undecided.contains(code));
     check_code(code.unwrap_or(ErrorCode::NONE), None, context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{leaderless_broker, never_times_out};
+
+    #[tokio::test]
+    async fn a_cluster_that_stores_no_facts_of_mirrors_is_refused() {
+        let addresses = [leaderless_broker().await];
+        let client = Client::connect(&addresses, never_times_out()).await.unwrap();
+
+        let error = client.check_mirror_support().await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::Unsupported);
+        assert!(error.context.contains("corelog cluster upgrade finalize"), "{error}");
+    }
 }

@@ -67,8 +67,7 @@ impl Client {
     /// name. The controller quorum confirms that the list has every change from before the call.
     ///
     /// # Errors
-    /// `Unsupported` from Kafka and older versions of corelog. Also if the cluster cannot be
-    /// reached, or refuses the request.
+    /// `Unsupported` from Kafka. Also if the cluster cannot be reached, or refuses the request.
     pub async fn mirrored_topics(&self) -> Result<Vec<MirroredTopic>, Error> {
         let mut topics = Vec::new();
         let mut next_page = Some(String::new());

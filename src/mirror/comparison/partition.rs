@@ -226,9 +226,10 @@ impl LogPair<'_> {
         }
 
         let message = "it is not known when the mirror last had all records, so missed tombstones may go unnoticed";
-        Some(self.difference(Severity::Warning, message).with_remedy(
-            "A cluster at feature level 7 stores that once a current 'corelog mirror run' has caught up.",
-        ))
+        Some(
+            self.difference(Severity::Warning, message)
+                .with_remedy("The cluster stores that once 'corelog mirror run' has caught up."),
+        )
     }
 
     /// Creates a difference that names this partition.

@@ -201,8 +201,8 @@ impl TopicSync {
             }
         }
 
-        // From now on, the controller notes a retention that an operator sets. A cluster below
-        // feature level 7 refuses this. After any other error, the next round repeats it.
+        // From now on, the controller notes a retention that an operator sets. After an error, the
+        // next round repeats this.
         let _ = engine.receiver.side.client.alter_mirror_pair(&updates).await;
     }
 

@@ -212,7 +212,6 @@ impl GroupComparison {
     ) -> Result<(), Error> {
         let mut readable: Vec<_> = self.groups.values().collect();
         readable.retain(|group| group.failure.is_none() && group.reads_round_topics(round));
-        result.differences.extend(unknown_authors_warning(&readable));
         let lost = read_lost_ranges(&readable, round).await?;
 
         // The defaults of a group that the sender doesn't have must replace no setting.
@@ -281,14 +280,6 @@ fn find_obstacle(
 
     let obstacles = findings.iter().filter(|finding| !finding.is_remark);
     Some(obstacles.min_by_key(|finding| Reverse(finding.severity))?.message.clone())
-}
-
-/// Returns a warning if the destination doesn't store who has committed an offset.
-fn unknown_authors_warning(groups: &[&TrackedGroup]) -> Option<Difference> {
-    groups.iter().any(|group| group.notes.is_none()).then(|| {
-        let message = "the destination stores no authors of offsets below feature level 7, so a group that was reset or deleted may keep a higher offset";
-        Difference::new(DifferenceKind::Groups, Severity::Warning, message).with_remedy("Upgrade the destination, and run 'corelog cluster upgrade finalize' there.")
-    })
 }
 
 /// Returns the offsets that only the receiver has deleted, in the partitions that these groups

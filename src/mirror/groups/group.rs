@@ -31,7 +31,7 @@ pub(super) struct TrackedGroup {
     pub topics: BTreeSet<String>,
     pub sender: GroupView,
     pub receiver: GroupView,
-    /// The encoded [`OffsetNote`] of each partition. `None` if the destination stores no notes.
+    /// The encoded [`OffsetNote`] of each partition. `None` until this round has read them.
     pub notes: Option<BTreeMap<TopicPartition, Vec<u8>>>,
     pub decisions: BTreeMap<TopicPartition, OffsetDecision>,
     pub failure: Option<GroupFailure>,
@@ -121,9 +121,8 @@ impl TrackedGroup {
         let mut notes_failure = None;
         if round.direction == SwitchDirection::ToSource {
             let result = timeout(GROUP_TIMEOUT, sender.client.authored_offsets(&self.id)).await;
-            let result = result.map(|response| {
-                response.map(|authored| self.notes = authored.map(|authored| authored.notes))
-            });
+            let result =
+                result.map(|response| response.map(|authored| self.notes = Some(authored.notes)));
             notes_failure = GroupFailure::from_result(result, "read", sender);
         }
 
@@ -178,9 +177,8 @@ impl TrackedGroup {
         round: &RoundContext,
     ) -> Result<(), ClientError> {
         let client = &round.sides.receiver.client;
-        if round.targets.receiver_has_roles()
-            && let Some(authored) = client.authored_offsets(&self.id).await?
-        {
+        if round.targets.receiver_has_roles() {
+            let authored = client.authored_offsets(&self.id).await?;
             if round.direction == SwitchDirection::ToDestination {
                 self.notes = Some(authored.notes);
             }

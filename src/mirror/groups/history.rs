@@ -1,5 +1,5 @@
 //! The rule for an offset whose author is unknown: it increases, and decreases only with a reset
-//! that this process has seen. Version 0.3.0 had no other rule.
+//! that this process has seen.
 
 use std::cmp::Ordering;
 

@@ -89,12 +89,7 @@ pub async fn exclude(
     destination: &Client,
     names: &[String],
 ) -> Result<Vec<(String, String)>, Error> {
-    let Some(stored) = read_patterns(destination).await? else {
-        let message = "exclusions need feature level 7: run 'corelog cluster upgrade finalize', or \
-                   leave the topic out of --topics";
-        return Err(Error::new(ErrorKind::Refused, message));
-    };
-
+    let stored = read_patterns(destination).await?;
     let mirrors = ClusterClient::destination(destination).mirrored_topics().await?;
     let mut changes = Vec::new();
     let mut lines = Vec::new();

@@ -463,17 +463,10 @@ async fn durability_differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
     let mut weak = source.topics_setting(&names, "durability").await.map_err(failed)?;
     weak.retain(|_, durability| durability != "disk");
 
-    // Below feature level 7, the controller may run a version that refuses to fence such a topic.
-    let may_refuse = !weak.is_empty() && source.pair_patterns().await.map_err(failed)?.is_none();
-
+    let remedy = "The fence sets 'disk' at the source, and that stays.";
     let differences = weak.into_iter().map(|(name, durability)| {
-        let (severity, remedy) = if may_refuse {
-            let command = format!("corelog topic alter {name} --set durability=disk");
-            (Severity::Fatal, format!("Run '{command}' at the source."))
-        } else {
-            (Severity::Warning, "The fence sets 'disk' at the source, and that stays.".to_owned())
-        };
-        value_difference(&name, "durability", &durability, "disk", severity).with_remedy(remedy)
+        value_difference(&name, "durability", &durability, "disk", Severity::Warning)
+            .with_remedy(remedy)
     });
     Ok(differences.collect())
 }

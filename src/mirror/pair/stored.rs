@@ -19,10 +19,7 @@ const FINDINGS_PER_PATTERN_MAX: usize = 20;
 /// Returns the differences that the destination's metadata shows: the topics for which `mirror run`
 /// found no mirror, and the settings that differ from the source's.
 pub(crate) async fn stored_differences(destination: &Client) -> Result<Vec<Difference>, Error> {
-    let Some(patterns) = read_patterns(destination).await? else {
-        return Ok(Vec::new());
-    };
-
+    let patterns = read_patterns(destination).await?;
     let mut differences = stored_safeguards(destination).await?;
     for finding in BTreeSet::from_iter(patterns.into_values().flatten()) {
         let difference =
@@ -42,10 +39,7 @@ pub(crate) async fn store_patterns(
     desired: PairPatterns,
     last_sent: &mut Option<[PairPatterns; 2]>,
 ) -> Result<(), Error> {
-    let Some(stored) = read_patterns(destination).await? else {
-        return Ok(());
-    };
-
+    let stored = read_patterns(destination).await?;
     let mut changes = Vec::new();
     for (pattern, findings) in &desired {
         if stored.get(pattern) != Some(findings) {
@@ -77,14 +71,14 @@ pub(crate) async fn remove_unused_patterns(
         }
     }
 
-    let mut stored = read_patterns(destination).await?.unwrap_or_default();
+    let mut stored = read_patterns(destination).await?;
     stored.retain(|pattern, _| unused.contains(&pattern.source_cluster));
     let changes = Vec::from_iter(stored.into_keys().map(PairChange::RemovePattern));
     apply_pair_changes(destination, &changes).await
 }
 
-/// Reads the stored patterns with their findings. Returns `None` if the cluster can't store any.
-pub(super) async fn read_patterns(destination: &Client) -> Result<Option<PairPatterns>, Error> {
+/// Reads the stored patterns with their findings.
+pub(super) async fn read_patterns(destination: &Client) -> Result<PairPatterns, Error> {
     let patterns = destination.pair_patterns().await;
     patterns.map_err(|error| Error::from_client(error, "read the patterns at the destination"))
 }

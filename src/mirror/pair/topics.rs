@@ -188,8 +188,8 @@ fn assess_group_topic(
 /// none.
 async fn stored_selection(sides: &ClusterPair) -> Result<Option<TopicSelection>, Error> {
     let stored = super::stored::read_patterns(&sides.destination).await?;
-    let for_source = (stored.unwrap_or_default().into_keys())
-        .filter(|entry| entry.source_cluster == sides.source_cluster_id);
+    let for_source =
+        stored.into_keys().filter(|entry| entry.source_cluster == sides.source_cluster_id);
     let patterns = Vec::from_iter(for_source.map(|entry| entry.pattern));
     Ok(TopicSelection::parse(&patterns).ok().filter(|_| !patterns.is_empty()))
 }
@@ -197,9 +197,8 @@ async fn stored_selection(sides: &ClusterPair) -> Result<Option<TopicSelection>,
 /// Returns the warning that the destination stores no patterns for this pair.
 fn unknown_patterns_warning() -> Difference {
     let message = "the mirror's patterns are not known, so only the named topics were compared";
-    Difference::new(DifferenceKind::Topics, Severity::Warning, message).with_remedy(
-        "This version's 'corelog mirror run' stores them once the destination has feature level 7.",
-    )
+    Difference::new(DifferenceKind::Topics, Severity::Warning, message)
+        .with_remedy("Start 'corelog mirror run', which stores them.")
 }
 
 impl TopicInventory {

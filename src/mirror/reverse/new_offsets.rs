@@ -311,7 +311,7 @@ async fn read_groups(
             continue;
         }
 
-        let authored = client.authored_offsets(&group.id).await?.unwrap_or_default();
+        let authored = client.authored_offsets(&group.id).await?;
         let offsets = commits.into_iter().map(|(partition, commit)| {
             let is_mirrored =
                 matches!(authored.offsets.get(&partition), Some((_, OffsetAuthor::Mirror)));

@@ -23,9 +23,7 @@ pub fn reported_stop(status: &MirrorPartitionStatus) -> Option<StopReason> {
     }
 
     let stop = StopReason::Diverged(last_mirrored_offset(status)?);
-    // Processes and brokers of version 0.3.0 pass on no cause.
-    let has_same_text = report.message.split('.').next() == Some(&stop.to_string());
-    (report.cause == MirrorCause::Diverged || has_same_text).then_some(stop)
+    (report.cause == MirrorCause::Diverged).then_some(stop)
 }
 
 /// Parses the header of the first batch, if there is a valid one.

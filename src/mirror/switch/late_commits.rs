@@ -30,8 +30,7 @@ async fn compare_commits(
     let mut differences = Vec::new();
     for group in sides.destination.list_groups().await? {
         let id = &group.id;
-        let authored = sides.destination.authored_offsets(id).await?;
-        let mut late = authored.unwrap_or_default().offsets;
+        let mut late = sides.destination.authored_offsets(id).await?.offsets;
         late.retain(|partition, (_, author)| {
             *author == OffsetAuthor::Client
                 && mirrors.iter().any(|record| record.name() == partition.topic)

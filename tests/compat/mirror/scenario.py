@@ -49,7 +49,6 @@ def main(kind, description):
         parser.add_argument(name, required=True)
     parser.add_argument("--short", action="store_true", help="one node on each side instead of three")
     parser.add_argument("--kafka3", help="a directory with the jars of a Kafka 3, which is then the source")
-    parser.add_argument("--older", help="for `upgrade`: the binary of 0.3.0")
     parser.add_argument("--port", type=int, default=21092)
     options = parser.parse_args()
     options.folder = f"{options.build}/mirror-{kind.__name__.lower()}"

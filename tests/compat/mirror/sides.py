@@ -164,13 +164,6 @@ def both(options, count):
     return Side("Kafka", theirs, options, authority.pem, helpers), ours
 
 
-def two_corelogs(options):
-    """A primary of one node and a standby of three, neither of them started."""
-    authority = Authority(options.folder, "company")
-    store, ports = authority.issue("broker", PASSWORD), ports_from(options.port, 4)
-    return corelog_side("primary", options, ports[:1], authority, store), corelog_side("standby", options, ports[1:], authority, store)
-
-
 def corelog_side(name, options, ports, authority, store):
     flags = ["--insecure", "-s", "log.journal_file_bytes=32MiB"]
     nodes = [SecureNode(options.folder, port, options.binary, flags) for port in ports]
