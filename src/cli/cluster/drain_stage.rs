@@ -199,8 +199,7 @@ impl DrainSnapshot {
     }
 }
 
-/// The reason shown for a drain that stalls without a visible cause. Brokers of earlier versions
-/// don't report what holds up a drain.
+/// The reason shown for a drain that stalls without a visible cause.
 const UNKNOWN_STALL_REASON: &str = "no other node accepts them: all others are cordoned, drained or full, or somebody has undrained this one";
 
 #[cfg(test)]

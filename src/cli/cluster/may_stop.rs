@@ -1,13 +1,12 @@
 //! `corelog cluster may-stop`: checks whether a node can be stopped safely.
 //!
-//! The broker gives the verdict. Apache Kafka and corelog before 0.2.0 give none, so there this
-//! command derives it from the metadata of one broker.
+//! The broker gives the verdict. Apache Kafka gives none, so there this command derives it from the
+//! metadata of one broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use clap::Args;
-use corelog_base::{NodeId, TimestampMs};
+use corelog_base::NodeId;
 use corelog_client::{
     Client, ClusterHealth, Metadata, PartitionMetadata, PartitionMove, StopObstacle, TopicFilter,
     TopicPartition,
@@ -19,14 +18,6 @@ use crate::connection::flags::CommonArgs;
 use crate::output::error::{CommandError, EXIT_REFUSED};
 use crate::output::print::{print, print_json};
 use crate::output::terminal::abbreviate_list;
-use crate::values::offsets::wall_clock_now;
-
-/// The time after a node's return during which the ISRs may be stale. Leaders check their replicas
-/// once per second, and may not have reported yet that the node is out of sync.
-const REJOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
-
-/// The topic name under which brokers report the metadata log.
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Check whether a node can be stopped safely now. Exits with 0 if so, 1 if not, and 3 if no broker
 /// was reached.
@@ -137,13 +128,13 @@ impl StopCheckSnapshot {
             });
         }
 
-        Ok(snapshot.obstacles(node, snapshot.health.now.unwrap_or_else(wall_clock_now)))
+        Ok(snapshot.obstacles(node))
     }
 
     /// Returns the messages of all obstacles.
     #[cfg(test)]
-    fn reasons(&self, node: NodeId, now: TimestampMs) -> Vec<String> {
-        self.obstacles(node, now).into_iter().map(|obstacle| obstacle.message).collect()
+    fn reasons(&self, node: NodeId) -> Vec<String> {
+        self.obstacles(node).into_iter().map(|obstacle| obstacle.message).collect()
     }
 
     /// Fetches the cluster's state, with `min.insync.replicas` of the topics that have a replica on
@@ -184,11 +175,8 @@ impl StopCheckSnapshot {
     }
 
     /// Returns the reasons not to stop the node, one per kind of impact.
-    fn obstacles(&self, node: NodeId, now: TimestampMs) -> Vec<StopObstacle> {
-        let temporary = |message| StopObstacle { message, is_by_design: false };
-        let mut reasons: Vec<StopObstacle> =
-            self.recent_rejoin_reasons(node, now).map(temporary).collect();
-        reasons.extend(self.controller_quorum_obstacle(node));
+    fn obstacles(&self, node: NodeId) -> Vec<StopObstacle> {
+        let mut reasons = Vec::from_iter(self.controller_quorum_obstacle(node));
 
         let mut by_impact: BTreeMap<StopImpact, Vec<String>> = BTreeMap::new();
         let mut replicas = BTreeSet::new();
@@ -222,33 +210,11 @@ impl StopCheckSnapshot {
         let moving: Vec<String> = moving.collect();
         if !moving.is_empty() {
             let names = abbreviate_list(&moving, 0);
-            reasons.push(temporary(format!("still being reassigned: {names}")));
+            let message = format!("still being reassigned: {names}");
+            reasons.push(StopObstacle { message, is_by_design: false });
         }
 
         reasons
-    }
-
-    /// Returns a message for each other node that became reachable so recently that the ISRs may be
-    /// stale.
-    ///
-    /// Older nodes don't report their time, and the clocks of machines differ. So a time in the
-    /// future counts too, but only if it is near.
-    fn recent_rejoin_reasons(
-        &self,
-        node: NodeId,
-        now: TimestampMs,
-    ) -> impl Iterator<Item = String> {
-        let others =
-            self.health.nodes.iter().filter(move |other| other.node != node && other.is_reachable);
-        let rejoined = others.filter(move |other| {
-            let since = other.since.map(|since| now.0.abs_diff(since.0));
-            since.is_some_and(|ms| Duration::from_millis(ms) < REJOIN_GRACE_PERIOD)
-        });
-
-        rejoined.map(|other| {
-            let id = other.node;
-            format!("node {id} has only just become reachable: try again in a few seconds")
-        })
     }
 
     /// Returns an obstacle if the controller quorum would lose its majority without the node.
@@ -257,26 +223,12 @@ impl StopCheckSnapshot {
             return None;
         }
 
-        let unhealthy = self.health.unhealthy_partitions.iter();
-        let metadata = unhealthy.filter(|partition| partition.topic == METADATA_TOPIC);
-        let out_of_sync: Vec<NodeId> = metadata
-            .flat_map(|partition| partition.out_of_sync.iter().map(|replica| replica.node))
-            .collect();
-
-        let remaining = self.voters.iter();
-        let remaining = remaining
-            .filter(|voter| self.remains_up(**voter, node) && !out_of_sync.contains(voter));
-        let remaining = remaining.count();
+        let remaining = self.voters.iter().filter(|voter| self.remains_up(**voter, node)).count();
         let total = self.voters.len();
 
         (remaining <= total / 2).then(|| {
-            let suffix = if out_of_sync.is_empty() {
-                ""
-            } else {
-                " and in sync"
-            };
             let message = format!(
-                "the controller quorum would be lost: {remaining} of {total} voters would be available{suffix}"
+                "the controller quorum would be lost: {remaining} of {total} voters would be available"
             );
             let is_by_design = remaining + 1 == total;
             StopObstacle {

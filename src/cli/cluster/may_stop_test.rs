@@ -3,14 +3,12 @@ use corelog_client::{NodeHealth, TopicMetadata};
 
 use super::*;
 
-const NOW: TimestampMs = TimestampMs(1_000_000);
-
 /// Returns a cluster of three voters, with a topic whose partitions have these replicas.
 fn cluster(assignments: &[&[i32]]) -> StopCheckSnapshot {
     let nodes = (1..=3).map(|id| NodeHealth {
         node: NodeId(id),
         is_reachable: true,
-        since: Some(TimestampMs(1_000)),
+        since: None,
         leader_count: 1,
         replica_count: 2,
         cores: Some(1),
@@ -43,7 +41,7 @@ fn cluster(assignments: &[&[i32]]) -> StopCheckSnapshot {
 /// Asserts the reasons why node 1 must not stop.
 #[track_caller]
 fn check(snapshot: &StopCheckSnapshot, forbidden_by: &[&str]) {
-    assert_eq!(snapshot.reasons(NodeId(1), NOW), forbidden_by);
+    assert_eq!(snapshot.reasons(NodeId(1)), forbidden_by);
 }
 
 #[test]
@@ -86,18 +84,7 @@ fn a_replica_that_is_out_of_sync_or_lost_does_not_count() {
     check(&snapshot, &[metadata, lost]);
 
     // The unreachable node itself may stop.
-    assert!(snapshot.reasons(NodeId(3), NOW).is_empty());
-}
-
-#[test]
-fn a_node_that_has_just_come_back_is_waited_for() {
-    let message = "node 2 has only just become reachable: try again in a few seconds";
-    let mut snapshot = cluster(&[&[1, 2, 3]]);
-    for (since, forbidden) in [(-5_000, false), (-2_000, true), (2_000, true), (60_000, false)] {
-        snapshot.health.nodes[1].since = Some(TimestampMs(NOW.0 + since));
-        let expected = [message];
-        check(&snapshot, if forbidden { &expected } else { &[] });
-    }
+    assert!(snapshot.reasons(NodeId(3)).is_empty());
 }
 
 #[test]

@@ -154,8 +154,8 @@ pub(super) async fn recover_partition(
     let partition = &listed.partition;
     let lost = consent.lost_nodes.as_deref().unwrap_or_default();
     loop {
-        // A replica may have turned out to be corrupt meanwhile. Brokers before 0.6.0 ignore the
-        // nodes in the request, so check here too what would be given up now.
+        // A replica may have turned out to be corrupt meanwhile. So check again what would be
+        // given up now.
         let current = client.offline_partition(partition).await;
         let Some(current) = current.map_err(|error| error.to_string())? else {
             return Ok(());
@@ -191,7 +191,7 @@ pub(super) async fn print_restore_advice(client: &Client, reports: &[&OfflinePar
             topics.retain(|topic| tier.topics.contains_key(*topic));
             format_restore_advice(tier.location.as_ref(), &topics).lines().for_each(print_stderr);
         }
-        // Older nodes have no tiered topics.
+        // Apache Kafka doesn't describe its bucket.
         Err(error) if error.kind == ErrorKind::Unsupported => {}
         Err(error) => print_stderr(&format!(
             "warning: cannot check whether these topics are tiered: {error}. If 'corelog tier status' lists one, \

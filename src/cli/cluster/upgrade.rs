@@ -44,8 +44,8 @@ struct NodeVersionInfo {
     node: NodeId,
     /// The version of corelog, or `None` if the node is unreachable.
     version: Option<String>,
-    /// The supported and finalized feature levels. `None` if the node is unreachable, or its
-    /// version predates feature levels.
+    /// The supported and finalized feature levels. `None` if the node is unreachable, or is not
+    /// corelog.
     feature: Option<BrokerFeature>,
 }
 

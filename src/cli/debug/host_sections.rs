@@ -291,7 +291,7 @@ fn add_settings(bundle: &mut Bundle, mut rows: Value, refusal: Option<String>) {
     bundle.add("local_settings", Ok(given.into()));
 }
 
-/// Returns the cluster id in the first node's metrics. Earlier versions don't report it.
+/// Returns the cluster id in the first node's metrics.
 fn find_cluster_id(metrics: &Value) -> Option<String> {
     let lines = metrics.as_object()?.values().next()?.as_array()?;
     let mut lines = lines.iter().filter_map(Value::as_str);

@@ -100,6 +100,6 @@ async fn fetch_status(client: &Client) -> Result<ClusterOverview, CommandError> 
             "'corelog cluster health', 'corelog topic list' and 'corelog group list' work with it."
                 .to_owned(),
         ),
-        ..CommandError::refused("this broker reports no status: that needs corelog 0.2.0 or later")
+        ..CommandError::refused("this broker reports no status: only corelog does")
     })
 }

@@ -139,13 +139,6 @@ fn summary_lines(status: &ClusterOverview) -> Vec<String> {
         lines.push(format!("slowest {total} on node {node}: queue {queue}, hop {hop}, flush {flush}, replication {replication}"));
     }
 
-    if !status.is_upgrade_finalized && status.nodes.len() > 1 {
-        let node = status.answered_by;
-        lines.push(format!(
-            "these are the metrics of node {node} only, until the upgrade is finalized"
-        ));
-    }
-
     lines
 }
 

@@ -89,12 +89,10 @@ async fn fetch_topic_sizes(client: &Client) -> BTreeMap<String, u64> {
     sizes
 }
 
-/// Returns the throughput of the busiest topics, by name. Empty until all nodes report their
-/// metrics, because the rate of one node would mislead.
+/// Returns the throughput of the busiest topics, by name. Empty if the cluster reports none.
 async fn fetch_topic_rates(client: &Client) -> BTreeMap<String, TopicOverview> {
     let status = timeout(METRICS_TIMEOUT, client.status(StatusDetail::Metrics)).await;
     let status = status.ok().and_then(Result::ok).flatten();
-    let status = status.filter(|status| status.is_upgrade_finalized || status.nodes.len() == 1);
     let topics = status.into_iter().flat_map(|status| status.topics);
     topics.map(|topic| (topic.name.clone(), topic)).collect()
 }

@@ -139,7 +139,7 @@ impl Client {
     }
 
     /// Returns every setting of a topic, and whether a reassignment has pinned its replicas.
-    /// Apache Kafka and corelog before 0.6.0 don't report that.
+    /// Apache Kafka doesn't report that.
     ///
     /// # Errors
     /// If the cluster cannot be reached, or refuses the request.

@@ -64,7 +64,8 @@ impl OfflinePartitionReport {
                 (prospect, Vec::new())
             }
             Some(prospect) => (prospect, result.corelog_lost.iter().collect()),
-            None => parse_legacy_description(description),
+            // The broker could not assess the partition, and the description has the reason.
+            None => (RecoveryProspect::CanElect, Vec::new()),
         };
 
         Self {
@@ -279,54 +280,27 @@ fn only_result<'a>(
     })
 }
 
-/// Extracts the prospect and the lost nodes from the message of corelog before 0.2.0, which has no
-/// fields for them. These messages are released, so they don't change.
-fn parse_legacy_description(description: &str) -> (RecoveryProspect, Vec<i32>) {
-    match description.split_once("; lost: ") {
-        _ if description.contains(" is left: nodes ") => (RecoveryProspect::NoReplica, Vec::new()),
-        _ if description.contains("doesn't say what it has") => {
-            (RecoveryProspect::AwaitsReport, Vec::new())
-        }
-        Some((_, nodes)) => {
-            let nodes = nodes.split(", ").filter_map(|node| node.parse().ok());
-            (RecoveryProspect::NeedsNodes, nodes.collect())
-        }
-        None => (RecoveryProspect::CanElect, Vec::new()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::{TOPIC, leaderless_broker, never_times_out};
 
     #[test]
-    fn the_message_is_parsed_only_if_the_broker_reports_no_prospect() {
-        let check = |number: i8, message: &str, prospect, lost: &[i32]| {
+    fn lost_nodes_count_only_where_a_recovery_would_give_them_up() {
+        let check = |number: i8, prospect, lost: &[i32]| {
             let result = ElectLeadersPartitionResult {
-                error_message: Some(message),
                 corelog_prospect: number,
                 corelog_lost: vec![7].into(),
                 ..Default::default()
             };
             let report = OfflinePartitionReport::from_wire("t", &result);
-            assert_eq!((report.prospect, &report.lost_nodes[..]), (prospect, lost), "{message}");
+            assert_eq!((report.prospect, &report.lost_nodes[..]), (prospect, lost));
         };
 
-        let two_lost = "node 1 has offsets 0 to 9; lost: 2, 3";
-        check(4, two_lost, RecoveryProspect::NoReplica, &[7]);
-        check(1, two_lost, RecoveryProspect::CanElect, &[]);
-
+        check(4, RecoveryProspect::NoReplica, &[7]);
+        check(1, RecoveryProspect::CanElect, &[]);
         // A broker that reports no prospect leaves the field at 0.
-        check(0, two_lost, RecoveryProspect::NeedsNodes, &[2, 3]);
-        check(0, "no copy is left: nodes 2 can't be reached", RecoveryProspect::NoReplica, &[]);
-        check(
-            0,
-            "node 2 is there, but doesn't say what it has",
-            RecoveryProspect::AwaitsReport,
-            &[],
-        );
-        check(0, "enough copies are there", RecoveryProspect::CanElect, &[]);
+        check(0, RecoveryProspect::CanElect, &[]);
     }
 
     #[tokio::test]

@@ -26,12 +26,11 @@ pub struct ClusterHealth {
     pub unhealthy_partitions: Vec<UnhealthyPartitionInfo>,
     /// The broker's current time, for comparison with the `since` fields. `None` if not reported.
     pub now: Option<TimestampMs>,
-    /// The findings that make the cluster unhealthy. corelog before 0.2.0 reports none.
+    /// The findings that make the cluster unhealthy.
     pub problems: Vec<Finding>,
     /// The findings that don't make the cluster unhealthy.
     pub warnings: Vec<Finding>,
-    /// Whether the broker rates the cluster as healthy. `None` from corelog before 0.2.0 and from
-    /// Apache Kafka.
+    /// Whether the broker rates the cluster as healthy. `None` from Apache Kafka.
     pub verdict: Option<bool>,
 }
 
@@ -244,8 +243,7 @@ impl Client {
     /// Returns the reasons not to stop `node`, from the current reports of all nodes. An empty list
     /// means that it may stop.
     ///
-    /// Returns `None` if the broker cannot decide: it is not corelog, the node is unknown, or some
-    /// node runs a version before 0.2.0.
+    /// Returns `None` if the broker cannot decide: it is not corelog, or the node is unknown.
     ///
     /// # Errors
     /// If no broker responds.

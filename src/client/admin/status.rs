@@ -8,8 +8,7 @@ use crate::routing::backoff::Backoff;
 use crate::{Client, Error, ErrorKind};
 
 impl Client {
-    /// Returns the data of the status page. Returns `None` from Apache Kafka, and from corelog
-    /// before 0.2.0.
+    /// Returns the data of the status page. Returns `None` from Apache Kafka.
     ///
     /// # Errors
     /// If no broker responds, or if the principal may not describe the cluster.

@@ -61,7 +61,7 @@ pub struct TieredPartitionInfo {
     /// The offset after the last uploaded record.
     pub uploaded_end: Offset,
     pub high_watermark: Offset,
-    /// The size of the leftover objects that the last audit has found. Version 0.4.0 reports none.
+    /// The size of the leftover objects that the last audit has found.
     pub leftover_bytes: u64,
     /// The state, sizes and lag of this partition alone, without the topic's name.
     pub metrics: TieredTopicMetrics,
@@ -73,8 +73,7 @@ impl Client {
     /// Has one node probe `location`, and makes it the cluster's bucket. It is safe to repeat.
     ///
     /// # Errors
-    /// `Unsupported` from Kafka and from corelog before 0.4. The broker's refusal if the bucket
-    /// fails, or its prefix is in use.
+    /// `Unsupported` from Kafka. The broker's refusal if the bucket fails, or its prefix is in use.
     pub async fn init_tier(&self, location: &BucketLocation) -> Result<(), Error> {
         let request = AlterTierRequest {
             operation: AlterTierRequest::INIT,
@@ -212,11 +211,11 @@ fn partition_from_wire(
 }
 
 /// Replaces the error about a missing API with one that names the causes and their remedies.
-fn explain_unsupported(error: Error) -> Error {
+pub(super) fn explain_unsupported(error: Error) -> Error {
     if error.kind != ErrorKind::Unsupported {
         return error;
     }
-    let message = "this needs corelog 0.4 or later on all nodes: 'corelog cluster upgrade' shows their versions. \
+    let message = "this needs a current version of corelog. \
                    Apache Kafka sets up its tiered storage in server.properties";
     Error::new(ErrorKind::Unsupported, message)
 }
@@ -236,7 +235,7 @@ mod tests {
         let errors =
             [client.claim_tier().await.unwrap_err(), client.describe_tier(&[]).await.unwrap_err()];
         for error in errors {
-            assert!(error.context.contains("corelog 0.4 or later"), "{error}");
+            assert!(error.context.contains("Apache Kafka sets up"), "{error}");
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use corelog_base::{BucketLocation, Offset};
 use corelog_wire::kafka::{CheckTierRequest, CheckTierResponse, ErrorCode, TierLocationData};
 
+use super::tier::explain_unsupported;
 use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
 use crate::{Client, Error, ErrorKind, TopicFilter, TopicPartition};
@@ -67,11 +68,7 @@ impl Client {
             match self.with_retries(|| self.poll_tier_check(partition, kind, &check_id)).await {
                 Ok(CheckState::Running(share)) => on_progress(share),
                 Ok(CheckState::Done(report)) => return Ok(report),
-                Err(error) if error.kind == ErrorKind::Unsupported => {
-                    let message = "this needs corelog 0.5 or later on all nodes: see 'corelog cluster upgrade'";
-                    return Err(Error::new(ErrorKind::Unsupported, message));
-                }
-                Err(error) => return Err(error),
+                Err(error) => return Err(explain_unsupported(error)),
             }
         }
     }

@@ -108,7 +108,7 @@ impl Client {
             outcome => return outcome,
         }
 
-        // Kafka and earlier versions of corelog take one credential per user and request.
+        // Kafka takes one credential per user and request.
         for upsertion in upsertions {
             request.upsertions = vec![upsertion].into();
             self.alter_credentials(&request, &context).await?;

@@ -485,17 +485,14 @@ fn election_prospect(remaining: &LeaderlessPartition) -> RecoveryProspect {
 
 /// Returns a message that describes the best remaining replica and the lost nodes, or why no
 /// unclean election can run.
-///
-/// Keep the phrases "doesn't say what it has" and "; lost: ". The command line before 0.2.0 matches
-/// on them.
 fn describe_remaining_replicas(remaining: &LeaderlessPartition) -> String {
     if remaining.can_elect() {
         return "enough replicas are available: it gets a leader by itself".to_owned();
     }
     if let Some(node) = remaining.silent_nodes.first() {
         return format!(
-            "node {node} is reachable, but doesn't say what it has: try again soon. If it runs an older version of corelog, \
-             start the newer one there; if its replica is corrupt, see its log; if it is lost, too, stop it"
+            "node {node} is reachable, but doesn't say what it has: try again soon. \
+             If its replica is corrupt, see its log; if it is lost, too, stop it"
         );
     }
 

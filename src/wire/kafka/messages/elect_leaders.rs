@@ -16,7 +16,7 @@ message! {
         timeout_ms: i32 [0..] = 60000,
         @tagged {
             /// Whether new records get the offsets of those that an unclean election gives up (a
-            /// corelog extension). Below feature level 8, they always do.
+            /// corelog extension).
             10_000: corelog_keep_offsets: bool [2..],
             /// The only nodes whose records an unclean election may give up, or null for any.
             10_001: corelog_lost: Option<Array<'a, i32>> [2..] nullable [2..] = None,
@@ -50,8 +50,7 @@ message! {
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
         @tagged {
-            /// The number of a [`RecoveryProspect`] (a corelog extension). Brokers before 0.2.0
-            /// omit it.
+            /// The number of a [`RecoveryProspect`] (a corelog extension), or 0 if there is none.
             10_000: corelog_prospect: i8 [2..],
             /// The nodes whose records an unclean election would give up. It is sent with
             /// `corelog_prospect`.

@@ -118,6 +118,6 @@ message! {
 
 impl FetchRequest<'_> {
     /// The replica id with which reverse mirroring also reads the records that DeleteRecords has
-    /// hidden from clients. Kafka and older versions of corelog treat it as a consumer's.
+    /// hidden from clients. Kafka treats it as a consumer's.
     pub const REVERSE_MIRROR_REPLICA_ID: i32 = -20_000;
 }

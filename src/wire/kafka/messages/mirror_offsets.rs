@@ -45,7 +45,7 @@ message! {
 
     MirrorOffsetsResponse<'a> {
         throttle_time_ms: i32 [0..],
-        /// The error of the whole request. It is `UNSUPPORTED_VERSION` below feature level 7.
+        /// The error of the whole request.
         error_code: ErrorCode [0..],
         /// The number of commits and notes whose conditions did not hold.
         skipped_count: u32 [0..],
