@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use corelog_base::{OffsetNumbering, RecoveryConsent};
 use corelog_client::{
-    Client, ClusterHealth, ErrorKind, OfflinePartitionReport, RecoveryProspect,
-    UncleanElectionStatus,
+    Client, ClusterHealth, OfflinePartitionReport, RecoveryProspect, UncleanElectionStatus,
 };
 use serde_json::json;
 
@@ -191,8 +190,6 @@ pub(super) async fn print_restore_advice(client: &Client, reports: &[&OfflinePar
             topics.retain(|topic| tier.topics.contains_key(*topic));
             format_restore_advice(tier.location.as_ref(), &topics).lines().for_each(print_stderr);
         }
-        // Apache Kafka doesn't describe its bucket.
-        Err(error) if error.kind == ErrorKind::Unsupported => {}
         Err(error) => print_stderr(&format!(
             "warning: cannot check whether these topics are tiered: {error}. If 'corelog tier status' lists one, \
              'corelog tier restore' may bring back more of its records"

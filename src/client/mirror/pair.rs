@@ -32,8 +32,11 @@ impl Client {
     /// `Unsupported` if it doesn't. Also if the cluster cannot be reached.
     pub async fn check_mirror_support(&self) -> Result<(), Error> {
         let request = MirrorPairRequest::default();
-        let reply = self.with_retries(|| self.call_any_broker(&request)).await;
-        check_complete(&reply.map_err(explain_unsupported)?, 0, 0)
+        self.with_retries(|| async {
+            let reply = self.call_any_broker(&request).await.map_err(explain_unsupported)?;
+            check_complete(&reply, 0, 0)
+        })
+        .await
     }
 
     /// Lists the patterns that select topics to mirror.

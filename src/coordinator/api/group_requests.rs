@@ -40,7 +40,6 @@ typed_requests! {
 
     pub MirrorRead(group: String) => MirrorView(MirrorGroupView);
     pub MirrorWrite(write: mirror::MirrorWrite) => MirrorSkipped(usize);
-    pub MirrorCommit(params: OffsetCommitParams) => Partitions(Vec<Result<()>>);
 }
 
 /// The typed form of [`GroupRequest::Join`], which has two replies.

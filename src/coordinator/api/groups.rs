@@ -57,8 +57,6 @@ pub enum GroupRequest {
     MirrorRead(String),
     /// Conditionally changes a group's offsets and notes, for the mirror.
     MirrorWrite(MirrorWrite),
-    /// An ordinary commit by the mirror of version 0.3.0.
-    MirrorCommit(OffsetCommitParams),
 }
 
 /// The reply of a group coordinator to a successful request.

@@ -156,7 +156,7 @@ fn nothing_new_is_stored_before_the_upgrade_is_finalized() {
     standby.set_role(MirrorRole::Mirror);
     assert_eq!(standby.stored_offset(), Some((5, OffsetAuthor::Unknown)));
 
-    standby.harness.call(GroupRequest::MirrorCommit(standby.commit_request(6))).unwrap();
+    assert!(standby.mirror_offset(Some(5), Some(6)));
     assert_eq!(standby.stored_offset(), Some((6, OffsetAuthor::Mirror)));
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use corelog_base::{CollectTree, TopicId};
 
 use super::group::GroupMembers;
-use super::offsets::{CommitSender, Committer, GroupOffsets};
+use super::offsets::{CommitSender, GroupOffsets};
 use super::state::emit_reply;
 use super::{
     DeleteOffsets, FetchedTopicOffsets, GroupCoordinator, GroupReply, OffsetCommitParams,
@@ -52,7 +52,6 @@ impl GroupCoordinator {
         &mut self,
         env: &CoordinatorEnv<'_>,
         commit: &OffsetCommitParams,
-        committer: Committer,
         token: CoordinatorToken,
         effects: &mut Vec<CoordinatorEffect>,
     ) -> Result<()> {
@@ -67,7 +66,7 @@ impl GroupCoordinator {
             let sender = CommitSender::of_consumer(commit);
             let outcomes = group.offsets.validate_commit(commit, sender, env);
             for (topic, partition, offset) in
-                GroupOffsets::accepted_offsets(commit, &outcomes, committer, sender, env, sequence)
+                GroupOffsets::accepted_offsets(commit, &outcomes, sender, env, sequence)
             {
                 cx.store(records::offset_record(group_id, topic, partition, &offset));
                 group.offsets.set(topic, partition, offset);
@@ -106,14 +105,9 @@ impl GroupCoordinator {
 
             let sender = CommitSender::of_producer(commit);
             let outcomes = group.offsets.validate_commit(commit, sender, env);
-            for (topic, partition, offset) in GroupOffsets::accepted_offsets(
-                commit,
-                &outcomes,
-                Committer::Client,
-                sender,
-                env,
-                sequence,
-            ) {
+            for (topic, partition, offset) in
+                GroupOffsets::accepted_offsets(commit, &outcomes, sender, env, sequence)
+            {
                 pending_records.push(records::offset_record(group_id, topic, partition, &offset));
                 group.offsets.set_pending(*producer, topic, partition, offset);
             }

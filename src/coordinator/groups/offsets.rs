@@ -373,7 +373,6 @@ impl GroupOffsets {
     pub(super) fn accepted_offsets<'c>(
         commit: &'c OffsetCommitParams,
         outcomes: &'c [Result<()>],
-        committer: Committer,
         sender: Option<CommitSender>,
         env: &'c CoordinatorEnv<'c>,
         sequence: u64,
@@ -398,10 +397,10 @@ impl GroupOffsets {
                 expire_time,
                 topic_id: topic.id,
                 sequence,
-                origin: env
-                    .topics
-                    .role(topic.id)
-                    .map(|role| OffsetOrigin { committer, role_generation: role.generation }),
+                origin: env.topics.role(topic.id).map(|role| OffsetOrigin {
+                    committer: Committer::Client,
+                    role_generation: role.generation,
+                }),
                 sender,
             };
             (topic.name.as_str(), partition.partition, offset)

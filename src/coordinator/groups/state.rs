@@ -10,7 +10,6 @@ use super::cx::GroupContext;
 use super::group::{CoordinatedGroup, GroupMembers};
 use super::mirror_notes::MirrorNotes;
 use super::offset_requests::DeletedTopicsSweep;
-use super::offsets::Committer;
 use super::{
     ClassicHeartbeat, ConsumerHeartbeat, GroupReply, GroupRequest, JoinGroupParams,
     LeaveGroupParams, ListGroupsFilter, StreamsHeartbeat, SyncGroupParams,
@@ -189,12 +188,7 @@ impl GroupCoordinator {
             GroupRequest::RemoveShareTopic { group, topic } => {
                 self.remove_share_topic(env, &group, topic, token, effects)
             }
-            GroupRequest::Commit(commit) => {
-                self.commit_offsets(env, &commit, Committer::Client, token, effects)
-            }
-            GroupRequest::MirrorCommit(commit) => {
-                self.commit_offsets(env, &commit, Committer::Mirror, token, effects)
-            }
+            GroupRequest::Commit(commit) => self.commit_offsets(env, &commit, token, effects),
             GroupRequest::MirrorRead(group) => {
                 emit_reply(token, Ok(self.read_for_mirror(env, &group)), effects)
             }

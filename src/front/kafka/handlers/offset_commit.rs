@@ -21,9 +21,6 @@ use crate::operation::{TopicRef, non_negative};
 const TOPIC_IDS_VERSION_MIN: i16 = 10;
 /// How long a refused commit waits to see whether its client has closed the connection.
 const CLOSE_WAIT: Duration = Duration::from_millis(20);
-/// The client id with which the mirror of version 0.3.0 commits offsets. A newer mirror must be
-/// able to replace those offsets.
-const MIRROR_CLIENT_ID: &str = "corelog-mirror";
 
 /// Handles OffsetCommit: stores a group's offsets, and returns one error code per partition.
 pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, MalformedRequest> {
@@ -101,12 +98,8 @@ async fn commit(
         connection: Some(connection),
     };
 
-    let is_from_mirror = commit.membership.generation < 0 && call.client_id() == MIRROR_CLIENT_ID;
     let group = request.group_id;
     let reply = match names_confirmed {
-        Ok(()) if is_from_mirror => {
-            send_group_request(call, group, group_requests::MirrorCommit(commit)).await
-        }
         Ok(()) => send_group_request(call, group, group_requests::Commit(commit)).await,
         Err(code) => Err(code),
     };
