@@ -176,7 +176,7 @@ prometheus: _release
 versions *ARGUMENTS: _release
     BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
 
-# With a release's examples: just native-outside 23bcccd
+# With a release's examples: just native-outside 64ef8c1b
 [doc("Build an application of the native client outside the checkout")]
 [group("compatibility")]
 native-outside *COMMIT: _release
