@@ -91,7 +91,7 @@ async fn requested_verdicts(
     request: &DescribeClusterRequest,
 ) -> (Option<HealthVerdict>, Option<StopVerdict>) {
     if request.corelog_health {
-        (Some(cluster_health(call, request).await), None)
+        (Some(cluster_health(call).await), None)
     } else {
         let node = NodeId(request.corelog_may_stop);
         (None, check_may_stop(call, node).await)
@@ -146,16 +146,9 @@ async fn status_reply(call: &KafkaCall, detail: StatusDetail) -> Reply {
     })
 }
 
-/// Checks the cluster's health. For a client that reads no findings, any problem shows as an
-/// under-replicated partition.
-async fn cluster_health(call: &KafkaCall, request: &DescribeClusterRequest) -> HealthVerdict {
+/// Checks the cluster's health, and hides the topics that the client may not describe.
+async fn cluster_health(call: &KafkaCall) -> HealthVerdict {
     let mut verdict = call.context.broker.cluster_health().await;
-    let mut findings = verdict.findings.iter();
-    // Clients before 0.2.0 read no findings. Only this count makes them report "not healthy".
-    if findings.any(|finding| finding.severity == Severity::Problem) && !request.corelog_findings {
-        verdict.partitions.under_replicated = verdict.partitions.under_replicated.max(1);
-    }
-
     call.context
         .broker
         .image(|image| verdict.hide_topics(image, &|topic| may_describe_topic(call, image, topic)));
