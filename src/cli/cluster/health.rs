@@ -16,7 +16,6 @@ use crate::output::print::print;
 use crate::output::screen::short_timeout_options;
 use crate::output::terminal::{abbreviate_list, pluralize};
 use crate::values::nodes::is_unreachable;
-use crate::values::offsets::wall_clock_now;
 
 /// The pause between two polls of `--watch`.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -110,7 +109,7 @@ impl HealthArgs {
         health: &ClusterHealth,
         hints: &HealthHints,
     ) -> Result<String, CommandError> {
-        let reasons = unhealthy_reasons(health, health.now.or(Some(wall_clock_now())));
+        let reasons = unhealthy_reasons(health, health.now);
         if !self.common.is_json() {
             let state = if health.is_healthy() {
                 format_healthy_summary(client, health).await?
@@ -155,7 +154,7 @@ async fn format_healthy_summary(
 /// Fetches the health and the hints, as `--format json` prints them.
 pub(crate) async fn fetch_health_json(client: &Client) -> Result<Value, CommandError> {
     let health = client.health().await?;
-    let reasons = unhealthy_reasons(&health, health.now.or(Some(wall_clock_now())));
+    let reasons = unhealthy_reasons(&health, health.now);
 
     let mut document = health_to_json(&health, &reasons);
     document["hints"] = HealthHints::fetch(client).await.to_json();

@@ -25,11 +25,11 @@ pub struct TopicMirrorConfig {
 }
 
 impl Client {
-    /// Checks that the cluster stores all that a safe switch between clusters needs. This needs no
-    /// ACL, and no controller quorum.
+    /// Checks that the cluster stores all that a safe switch between clusters needs. Any node responds,
+    /// also without a controller quorum.
     ///
     /// # Errors
-    /// `Unsupported` if it doesn't. Also if the cluster cannot be reached.
+    /// `Unsupported` if it doesn't. Also if the cluster cannot be reached, or refuses the request.
     pub async fn check_mirror_support(&self) -> Result<(), Error> {
         let request = MirrorPairRequest::default();
         self.with_retries(|| async {

@@ -44,7 +44,6 @@ fn requests_are_frozen() {
         FetchRequest,
         FetchRequest {
             isolation: READ_COMMITTED,
-
             wait_max_ms: 500,
             bytes_min: 1,
             bytes_max: 65536,
@@ -78,7 +77,6 @@ fn requests_are_frozen() {
         ListOffsetsRequest,
         ListOffsetsRequest {
             isolation: READ_COMMITTED,
-
             parts: vec![v1::ListOffsetsPart { topic: [9; 16], partition: 1, epoch: -1, time: -1 }],
         },
         concat!(

@@ -80,6 +80,7 @@ fn valid() -> Vec<Vec<u8>> {
         isolation: v2::READ_UNCOMMITTED,
         parts: parts(),
     };
+    let subscribe_v1 = v1::SubscribeRequest { credit_bytes: 1, bytes_max: 1, parts: parts() };
 
     let metadata = v1::MetadataRequest { topics: Some(vec!["fuzzed".into()]), create: false };
     let create = v1::CreateTopicRequest {
@@ -100,11 +101,7 @@ fn valid() -> Vec<Vec<u8>> {
         frame(1, &produce, vec![batch]),
         frame(1, &fetch, Vec::new()),
         frame(1, &subscribe, Vec::new()),
-        frame(
-            1,
-            &v1::SubscribeRequest { credit_bytes: 1, bytes_max: 1, parts: parts() },
-            Vec::new(),
-        ),
+        frame(1, &subscribe_v1, Vec::new()),
         frame(1, &metadata, Vec::new()),
         frame(1, &create, Vec::new()),
         frame(1, &list, Vec::new()),

@@ -83,8 +83,8 @@ message! {
         /// The error of the whole request. If it is set, nothing was changed.
         error_code: ErrorCode [0..],
         error_message: Option<&'a str> [0..] nullable [0..],
-        /// Whether the cluster's feature level lets it store patterns, exclusions and source
-        /// settings.
+        /// Whether the cluster stores patterns, exclusions and source settings. A mirror refuses a
+        /// cluster that doesn't.
         stores_facts: bool [0..],
         changes: Array<'a, PairChangeResult<'a>> [0..],
         patterns: Array<'a, PairPatternData<'a>> [0..],
