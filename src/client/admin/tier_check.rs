@@ -11,7 +11,7 @@ use corelog_wire::kafka::{CheckTierRequest, CheckTierResponse, ErrorCode, TierLo
 use super::tier::explain_unsupported;
 use crate::error::check_code;
 use crate::protocol::ANY_VERSION;
-use crate::{Client, Error, ErrorKind, TopicFilter, TopicPartition};
+use crate::{Client, Error, TopicFilter, TopicPartition};
 
 /// How long a leader may hold a poll.
 const POLL_WAIT_MAX: Duration = Duration::from_secs(2);

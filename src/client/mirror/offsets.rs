@@ -8,7 +8,7 @@ use corelog_wire::kafka::{
     MirrorOffsetsResponse, OffsetAuthor,
 };
 
-use crate::{Client, Error, ErrorKind, OffsetAndMetadata, Reply, TopicPartition};
+use crate::{Client, Error, OffsetAndMetadata, Reply, TopicPartition};
 
 /// A group's offsets with the author of each, and the notes that the mirror process has stored.
 #[derive(Clone, Default, Debug)]

@@ -22,7 +22,7 @@ use super::stranded::stranded_commit;
 use super::view::GroupKind;
 use crate::difference::ComparisonScope;
 use crate::topic_record::partitions_of;
-use crate::{Difference, DifferenceKind, Error, Severity};
+use crate::{Difference, Error};
 
 const CONCURRENT_GROUPS_MAX: usize = 64;
 
