@@ -25,8 +25,8 @@ pub struct TopicMirrorConfig {
 }
 
 impl Client {
-    /// Checks that the cluster stores all that a safe switch between clusters needs. Any node responds,
-    /// also without a controller quorum.
+    /// Checks that the cluster stores all that a safe switch between clusters needs. Any node
+    /// responds, also without a controller quorum.
     ///
     /// # Errors
     /// `Unsupported` if it doesn't. Also if the cluster cannot be reached, or refuses the request.

@@ -16,8 +16,8 @@ message! {
             /// Whether to include the cluster's health (a corelog extension). Other brokers ignore
             /// it.
             10_000: corelog_health: bool [0..],
-            /// Whether the client reads the findings. Only a broker of 0.6 looks at this: without it,
-            /// that broker also counts any problem as an under-replicated partition.
+            /// Whether the client reads the findings. Only a broker of 0.6 looks at this: without
+            /// it, that broker also counts any problem as an under-replicated partition.
             10_001: corelog_findings: bool [0..],
             /// The node for which to check whether it may be stopped, or -1.
             10_002: corelog_may_stop: i32 [0..] = -1,
