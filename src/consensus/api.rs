@@ -322,19 +322,12 @@ pub struct ConsensusLimits {
     pub window_bytes_max: u64,
     /// The largest share of `window_bytes_max` that one group may use.
     pub group_window_bytes_max: u64,
-    /// Whether this node's disk has little free space.
-    pub is_low_on_space: bool,
     /// Whether the disk currently accepts no writes, because it hangs or is full.
     pub is_disk_stuck: bool,
 }
 
 impl Default for ConsensusLimits {
     fn default() -> Self {
-        Self {
-            window_bytes_max: 64 << 20,
-            group_window_bytes_max: 8 << 20,
-            is_low_on_space: false,
-            is_disk_stuck: false,
-        }
+        Self { window_bytes_max: 64 << 20, group_window_bytes_max: 8 << 20, is_disk_stuck: false }
     }
 }

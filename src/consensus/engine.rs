@@ -585,7 +585,6 @@ impl GroupEngine {
     /// Returns the status flags that this replica reports to its leader.
     fn local_status(&self) -> MemberFlags {
         MemberFlags {
-            is_low_on_space: self.members.is_low_on_space,
             accepts_snapshot: self.recovery.pending_install.is_none(),
             needs_snapshot: self.recovery.state_loss == StateLoss::Everything,
             is_corrupt: self.members.is_corrupt,

@@ -5,7 +5,7 @@
 //!
 //! - If the other voters are a quorum, the follower gets no batches. It then never receives the
 //!   log-start entries behind them, so each heartbeat carries the leader's first offset in its
-//!   *index* field. Older versions send 0 there, and don't read it.
+//!   *index* field.
 //! - Otherwise the leader accepts no new records, and the follower gets the uncommitted entries.
 //!   Without them no log start could commit, and nothing would free the disk.
 //! - The follower always gets the metadata.

@@ -174,8 +174,7 @@ impl LocalRecovery {
 /// A leader's record of whether a member has lost state, and whether it can be trusted again.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PeerRecovery {
-    /// The recovery id that the member reported. 0 if it has lost nothing, and [`STATE_LOST`] if
-    /// its version is too old to send an id.
+    /// The recovery id that the member reported. 0 if it has lost nothing.
     recovery_id: u64,
     /// The last heartbeat round before the member reported that it may have lost votes. `None` if
     /// the member is trusted.
@@ -195,11 +194,6 @@ impl PeerRecovery {
     /// Returns whether the member reports no loss of entries or votes.
     pub(crate) fn is_intact(&self) -> bool {
         self.recovery_id == 0
-    }
-
-    /// Returns false if the member has lost its state and its version is too old to recover.
-    pub(crate) fn may_recover(&self) -> bool {
-        self.recovery_id != STATE_LOST
     }
 
     /// Writes the member's recovery id and the index to recover to into a leader's message. A
@@ -290,8 +284,8 @@ impl GroupEngine {
         let (recovery_id, lost_votes) = match loss {
             ReportedLoss::Nothing => (0, false),
             ReportedLoss::Records { recovery_id } => (recovery_id, false),
-            ReportedLoss::State { recovery_id: 0 } => (STATE_LOST, true),
-            ReportedLoss::State { recovery_id } => (recovery_id, true),
+            // The id 0 would make the member count as intact.
+            ReportedLoss::State { recovery_id } => (recovery_id.max(1), true),
         };
         let has_changed = peer.recovery.recovery_id != recovery_id;
         if has_changed {
@@ -354,9 +348,6 @@ impl GroupEngine {
             let Some(round) = recovery.distrusted_since else {
                 continue;
             };
-            if !recovery.may_recover() {
-                continue;
-            }
 
             let is_trusted = !peer.is_voter
                 || self.have_trusted_voters_responded(round)

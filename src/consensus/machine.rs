@@ -56,12 +56,6 @@ impl Consensus {
         self.limits = limits;
     }
 
-    /// Sets whether this node reports little free disk space to its leaders. Only a leader older
-    /// than 0.2.0 acts on it, by retaining less of its log for unreachable members.
-    pub fn set_low_on_space(&mut self, is_low_on_space: bool) {
-        self.limits.is_low_on_space = is_low_on_space;
-    }
-
     /// Returns whether the disk accepts no writes, as last reported by
     /// [`ConsensusInput::DiskStuck`].
     pub fn is_disk_stuck(&self) -> bool {
@@ -527,7 +521,6 @@ impl Consensus {
             return;
         };
 
-        engine.members.is_low_on_space = self.limits.is_low_on_space;
         engine.members.is_disk_stuck = self.limits.is_disk_stuck;
 
         let output_count = out.len();

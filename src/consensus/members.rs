@@ -111,8 +111,6 @@ pub(crate) struct GroupMembers {
     last_tick: (Monotonic, u64),
     /// The last entry held by all members that can catch up, as reported by the leader.
     pub(crate) replicated_to_all: LogIndex,
-    /// Whether the local disk has little free space.
-    pub(crate) is_low_on_space: bool,
     /// Whether the local disk currently accepts no writes, because it hangs or is full.
     pub(crate) is_disk_stuck: bool,
     /// Whether some records of the local replica are corrupt.
@@ -141,7 +139,6 @@ impl GroupMembers {
             leader_since: Monotonic(0),
             last_tick: (Monotonic(0), 0),
             replicated_to_all: LogIndex(0),
-            is_low_on_space: false,
             is_disk_stuck: false,
             is_corrupt: false,
             heartbeat_round: 0,
@@ -391,7 +388,7 @@ impl GroupMembers {
         let start = raw_node.store().start_index().0;
 
         let mut replicated = u64::MAX;
-        for peer in self.others().filter(|peer| peer.recovery.may_recover()) {
+        for peer in self.others() {
             // A member whose log ends before our start needs a snapshot wherever the start moves,
             // unless it was already sent one. The log of a member that has not responded to this
             // leader is unknown, so entries are retained for it.

@@ -17,8 +17,9 @@ pub(crate) const STATE_LOST: u64 = u64::MAX;
 /// The reject hint by which a heartbeat requests the follower to quiesce.
 const QUIESCE_REQUEST: u64 = 1;
 
-/// The bits of the status word that this version does not define: bit 9 and above.
-const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 9;
+/// The bits of the status word that this version does not define: bit 9 and above, and bit 0.
+/// Version 0.6 sets bit 0 while its disk has little free space, and no leader reads it.
+const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 9 | 1;
 
 /// The fields that we add to a Raft message. They depend on the role of the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +50,7 @@ pub(crate) struct LeaderPiggyback {
 
 impl LeaderPiggyback {
     /// Returns the last entry that a quorum of intact voters holds, from a heartbeat to a corrupt
-    /// member. Older leaders send 0. Returns `None` if the receiver is recovering from a loss.
+    /// member. Returns `None` if the receiver is recovering from a loss.
     pub(crate) fn replicated_without_receiver(&self) -> Option<LogIndex> {
         if self.confirmed_recovery_id != 0 {
             return None;
@@ -74,15 +75,13 @@ pub(crate) enum ReportedLoss {
     Nothing,
     /// The sender may have lost entries at the end of its log.
     Records { recovery_id: u64 },
-    /// The sender may also have lost votes. The id is 0 if its version is too old to send one.
+    /// The sender may also have lost votes.
     State { recovery_id: u64 },
 }
 
 /// The status flags that a member reports to its leader, packed into one word on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct MemberFlags {
-    /// Whether the member's disk has little free space (bit 0).
-    pub(crate) is_low_on_space: bool,
     /// Whether the member can install a snapshot now (bit 1).
     pub(crate) accepts_snapshot: bool,
     /// Whether the member has no usable log to append to (bit 2).
@@ -120,7 +119,6 @@ impl MemberFlags {
     fn decode(bits: u64) -> Self {
         let is_set = |bit: u32| bits >> bit & 1 == 1;
         Self {
-            is_low_on_space: is_set(0),
             accepts_snapshot: is_set(1),
             needs_snapshot: is_set(2),
             is_corrupt: is_set(3),
@@ -144,7 +142,6 @@ impl MemberFlags {
     /// Packs the flags into their word on the wire.
     fn encode(self) -> u64 {
         let flags = [
-            self.is_low_on_space,
             self.accepts_snapshot,
             self.needs_snapshot,
             self.is_corrupt,
@@ -156,7 +153,7 @@ impl MemberFlags {
         ];
 
         let mut bits = self.unknown_bits;
-        for (bit, is_set) in flags.into_iter().enumerate() {
+        for (bit, is_set) in (1_u32..).zip(flags) {
             bits |= u64::from(is_set) << bit;
         }
         bits
@@ -185,8 +182,7 @@ impl Piggyback {
             (Self::Member(_), 0, 0) => ReportedLoss::Nothing,
             (Self::Member(_), STATE_LOST, recovery_id) => ReportedLoss::State { recovery_id },
             (Self::Member(_), recovery_id, 0) => ReportedLoss::Records { recovery_id },
-            // Leaders older than 0.2.0 also put a leader's words into their responses to
-            // candidates.
+            // A member sends no other words, so these are a leader's.
             _ => {
                 let requests_quiesce =
                     kind == MessageType::MsgHeartbeat && message.reject_hint == QUIESCE_REQUEST;
@@ -259,7 +255,6 @@ mod tests {
         check(MessageType::MsgHeartbeat, [1, 7, 8, 9], leader(true));
         check(MessageType::MsgHeartbeat, [0, 7, 8, 9], leader(false));
         check(MessageType::MsgAppend, [1, 7, 8, 9], leader(false));
-        check(MessageType::MsgRequestPreVoteResponse, [0, 7, 8, 9], leader(false));
     }
 
     #[test]
@@ -272,7 +267,7 @@ mod tests {
         check(kind, [0, 0, u64::MAX, 5], member(none, ReportedLoss::State { recovery_id: 5 }));
 
         let flags: [fn(&mut MemberFlags); 9] = [
-            |s| s.is_low_on_space = true,
+            |s| s.unknown_bits = 1,
             |s| s.accepts_snapshot = true,
             |s| s.needs_snapshot = true,
             |s| s.is_corrupt = true,

@@ -112,7 +112,9 @@ fn each_bit_of_the_status_has_a_sample() {
 
     let all_bits_set =
         message(MessageType::MsgAppendResponse).with_piggyback_words([u64::MAX, 0, 0]);
-    assert_eq!(sampled, !all_bits_set.member_piggyback().unwrap().status.unknown_bits);
+    let unknown_bits = all_bits_set.member_piggyback().unwrap().status.unknown_bits;
+    // Only version 0.6 sets bit 0.
+    assert_eq!(sampled, !unknown_bits | 1);
 }
 
 fn encode(message: &PeerMessage) -> Vec<u8> {
@@ -171,14 +173,10 @@ fn leader_samples() -> NamedSamples<PeerMessage> {
         sent
     };
 
-    let mut to_candidate = leader(MessageType::MsgRequestPreVoteResponse, false);
-    to_candidate.raft.reject = true;
     vec![
         ("leader/append", leader(MessageType::MsgAppend, false)),
         ("leader/heartbeat", leader(MessageType::MsgHeartbeat, false)),
         ("leader/quiesce", leader(MessageType::MsgHeartbeat, true)),
-        // Only leaders of 0e51eca respond to a candidate in this way.
-        ("leader/to-candidate", to_candidate),
     ]
 }
 
@@ -202,7 +200,7 @@ fn member_samples() -> NamedSamples<PeerMessage> {
         ("member/rejects", rejection),
         ("member/lost-records", lost(ReportedLoss::Records { recovery_id: 0x42 })),
         ("member/lost-state", lost(ReportedLoss::State { recovery_id: 0x42 })),
-        ("status/short-disk", status_with(|s| s.is_low_on_space = true)),
+        ("status/short-disk", status_with(|s| s.unknown_bits = 1)),
         ("status/accepts-snapshot", status_with(|s| s.accepts_snapshot = true)),
         ("status/needs-snapshot", status_with(|s| s.needs_snapshot = true)),
         ("status/corrupt", status_with(|s| s.is_corrupt = true)),

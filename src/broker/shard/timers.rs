@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{CollectTree, GroupId, ProducerId};
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, ObservedState};
+use corelog_cluster::ObservedState;
 use corelog_consensus::ConsensusInput;
 use corelog_metrics::{Finding, FindingKind, FindingSubject};
 
@@ -87,7 +87,6 @@ impl Shard {
         self.expire_produce_requests(effects);
         self.release_blocked(effects);
 
-        self.raft.consensus.set_low_on_space(self.env.log.is_short_of_space());
         if self.env.log.is_waiting_for_space() {
             for group in self.replicas.keys().copied().collect::<Vec<_>>() {
                 self.with_replica(group, effects, |replica, cx| replica.fail_stalled_appends(cx));
@@ -295,7 +294,7 @@ impl Shard {
                 }
             }
         }
-        observed.expects_disk_reports = view.image.feature_level() >= LEVEL_OF_SAFETY_RULES;
+        observed.expects_disk_reports = !view.image.is_forming();
 
         if let Some(controller) = &mut self.controller {
             controller.observe_and_plan(now, observed, effects);
