@@ -46,8 +46,8 @@ fn samples() -> Vec<FrameSample> {
         proof("proof/age", HandshakeRole::Connector, Some(claim())),
         query_sample(),
         announcement_sample(),
-        introduction("introduction/blank", blank()).allow_extension(adds_no_history),
-        introduction("introduction/member", member()).allow_extension(adds_no_history),
+        introduction("introduction/blank", blank()),
+        introduction("introduction/member", member()),
         introduction("introduction/history", member_with_history()),
         request_sample(),
         frame("frame", Received::Frame(b"payload".to_vec())),
@@ -258,13 +258,6 @@ fn introduction(name: &str, described: Introduction) -> FrameSample {
 fn decode_response(bytes: &[u8]) -> Option<Introduction> {
     let (head, json) = bytes.split_first_chunk()?;
     query().decode_response(head, json).ok()
-}
-
-/// Since 3d94421, the JSON has the key `history`. Earlier releases ignore unknown keys.
-/// The head has the length and the proof of the JSON, which the decoder has checked.
-fn adds_no_history(released: &[u8], today: &[u8]) -> bool {
-    let json = |response: &[u8]| String::from_utf8_lossy(&response[HEAD_BYTES..]).into_owned();
-    json(released) == json(today).replace(r#","history":null"#, "")
 }
 
 fn request_sample() -> FrameSample {

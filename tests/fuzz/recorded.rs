@@ -1,8 +1,8 @@
-//! Compares the current codecs with the frames that released versions wrote.
+//! Compares the current codecs with the frames that the previous release writes.
 //!
-//! A file in `tests/released/frames` has one section per release, such as `[0e51eca]`, with lines
-//! of `name hex`. A section lists only the frames that the release added or changed. The last
-//! section may be `[unreleased]`, and only that one is ever rewritten.
+//! A file in `tests/released/frames` has a section with the frames of the previous release, such as
+//! `[64ef8c1b]`, with lines of `name hex`. A section `[unreleased]` may follow with the frames that
+//! were added or changed since, and only that one is ever rewritten.
 
 use std::collections::BTreeSet;
 use std::fs;

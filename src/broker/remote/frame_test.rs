@@ -71,20 +71,9 @@ fn decode(bytes: &[u8]) -> Option<Frame> {
 
 #[test]
 fn frames_are_as_recorded() {
-    let sample = |(name, frame)| {
-        let sample = FrameSample::new(name, frame, encode, decode);
-        if name == "answer/quorum/clock" { sample.allow_extension(adds_wall_clock) } else { sample }
-    };
-
+    let sample = |(name, frame)| FrameSample::new(name, frame, encode, decode);
     let samples: Vec<_> = named_frames().into_iter().map(sample).collect();
     check_recorded("broker.txt", &samples);
-}
-
-/// Returns whether today's frame differs from the released one only by the wall clock. Since
-/// 3d94421, a mark and the wall clock stand between the header and the archive. Earlier releases
-/// skip these 16 bytes: they read an archive from its end, and its alignment stays.
-fn adds_wall_clock(released: &[u8], today: &[u8]) -> bool {
-    released == [&today[..HEADER_BYTES], &today[HEADER_BYTES + 16..]].concat()
 }
 
 #[test]

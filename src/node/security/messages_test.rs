@@ -61,14 +61,7 @@ where
 {
     let encode = |message: &T| serde_json::to_vec(message).unwrap();
     let decode = |bytes: &[u8]| serde_json::from_slice(bytes).ok();
-    FrameSample::new(name, message, encode, decode).allow_extension(adds_null_keys)
-}
-
-/// Since 3d94421, a join has the key `machine`, and a status has `authorities`. Release 23bcccd
-/// ignores keys that it doesn't know.
-fn adds_null_keys(released: &[u8], today: &[u8]) -> bool {
-    let today = String::from_utf8_lossy(today).replace(r#","machine":null"#, "");
-    released == today.replace(r#","authorities":null"#, "").as_bytes()
+    FrameSample::new(name, message, encode, decode)
 }
 
 fn requests() -> Named<SecurityRequest> {

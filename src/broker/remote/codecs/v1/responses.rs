@@ -101,8 +101,7 @@ const WALL_CLOCK_MARK: [u8; 8] = *b"\xff\xfe\xff\xfeWALL";
 
 /// A response about the controller quorum carries the sender's clocks outside its archive. The
 /// steady clock is in the header. [`WALL_CLOCK_MARK`] and the wall clock, as an i64, precede the
-/// archive. Versions before 0.3.0 don't send these 16 bytes, and skip them because an archive is
-/// read from its end.
+/// archive. They don't disturb it, because an archive is read from its end.
 impl ResponseCodec for ResponseV1 {
     fn encode_response(mut header: ResponseHeader, response: &PeerResponse) -> GatheredBytes {
         let archive = Self::from(response).to_archive();
@@ -118,10 +117,8 @@ impl ResponseCodec for ResponseV1 {
     fn decode_response(header: ResponseHeader, body: &[u8]) -> Result<Frame, FrameError> {
         let mut response = PeerResponse::try_from(Self::from_archive(body)?)?;
         if let PeerResponse::Quorum(_, clocks) = &mut response {
-            *clocks = header.steady_clock.map(|steady| ClockReport {
-                steady,
-                wall: decode_wall_clock(body).unwrap_or(steady),
-            });
+            let times = header.steady_clock.zip(decode_wall_clock(body));
+            *clocks = times.map(|(steady, wall)| ClockReport { steady, wall });
         }
 
         Ok(header.into_frame(response))

@@ -17,7 +17,7 @@ pub(in crate::remote) struct SegmentRequestV1 {
 /// A generation that no segment reaches, which turns a `Bytes` request into a request for batches.
 ///
 /// The request then reads `bytes` bytes from the batch at `base_offset` on, and the position is the
-/// number of bytes to skip. An older broker responds that there is no such segment.
+/// number of bytes to skip.
 const RECORDS_REQUEST_GENERATION: u32 = u32::MAX;
 
 /// The wire form of a [`SegmentRequest`], which selects the data to read from a replica's files.
