@@ -150,8 +150,7 @@ impl fmt::Display for Error {
             }
             Error::InvalidBatch(reason) => write!(f, "invalid batch: {reason}"),
             Error::TooLarge => f.write_str(
-                "the batch is larger than three quarters of log.journal_file_bytes; or it has over 63 MiB, and the \
-                 upgrade of the cluster is not finalized",
+                "the batch is larger than three quarters of log.journal_file_bytes",
             ),
             Error::Storage(reason) | Error::ReadFailed(reason) => write!(f, "storage: {reason}"),
             Error::ReadOnly(reason) => write!(f, "the partition is read only: {reason}"),

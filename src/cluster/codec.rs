@@ -12,10 +12,9 @@
 //! ...  zeros up to a multiple of 8
 //! ```
 //!
-//! The pair of kind and version selects a frozen type of the modules `v1` to `v8`. A snapshot is
-//! written in the version that matches the cluster's feature level, so that every node can read it.
-//! All other kinds are written in their newest version. There is no checksum here, because the log
-//! has a CRC for every entry.
+//! The pair of kind and version selects a frozen type of the modules `v1` to `v8`. Each kind is
+//! written in its newest version. There is no checksum here, because the log has a CRC for every
+//! entry.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use rkyv::rancor;
@@ -24,8 +23,7 @@ use rkyv::util::AlignedVec;
 use corelog_base::{NodeId, TopicId};
 
 use crate::record::{
-    ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, LEVEL_FEATURE, LEVEL_OF_MIRROR_FACTS,
-    LEVEL_OF_MIRRORS, LEVEL_OF_MOVES, LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_SAFETY_RULES, MetadataRecord,
+    ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord,
     MetadataSnapshot, NodeRegistration, TopicCreated,
 };
 use crate::v1::{
@@ -156,7 +154,9 @@ fn archive_record(record: &MetadataRecord) -> (u16, u16, AlignedVec) {
             (kind::PRODUCER_IDS, 1, bytes!(&next))
         }
         MetadataRecord::Feature { name, level } => archive_feature(name, *level),
-        MetadataRecord::Snapshot(snapshot) => archive_snapshot(snapshot),
+        MetadataRecord::Snapshot(snapshot) => {
+            (kind::SNAPSHOT, 8, bytes!(&SnapshotV8::from(&**snapshot)))
+        }
         MetadataRecord::Mirror(topic, target) => {
             (kind::MIRROR, 1, bytes!(&MirrorV1::new(*topic, target)))
         }
@@ -188,19 +188,6 @@ fn archive_configs(changed: &ConfigsChanged) -> (u16, u16, AlignedVec) {
             let changed = ConfigsChangedV1::from(changed);
             (kind::CONFIGS_CHANGED, 1, bytes!(&changed))
         }
-    }
-}
-
-/// Serializes a snapshot like [`archive_record`], in the newest version that its feature level
-/// allows.
-fn archive_snapshot(snapshot: &MetadataSnapshot) -> (u16, u16, AlignedVec) {
-    match snapshot.features.get(LEVEL_FEATURE).copied().unwrap_or(1) {
-        LEVEL_OF_OFFSET_JUMPS.. => (kind::SNAPSHOT, 8, bytes!(&SnapshotV8::from(snapshot))),
-        LEVEL_OF_MIRROR_FACTS.. => (kind::SNAPSHOT, 7, bytes!(&SnapshotV7::from(snapshot))),
-        LEVEL_OF_MIRRORS.. => (kind::SNAPSHOT, 6, bytes!(&SnapshotV6::from(snapshot))),
-        LEVEL_OF_SAFETY_RULES.. => (kind::SNAPSHOT, 5, bytes!(&SnapshotV5::from(snapshot))),
-        LEVEL_OF_MOVES.. => (kind::SNAPSHOT, 3, bytes!(&SnapshotV3::from(snapshot))),
-        _ => (kind::SNAPSHOT, 2, bytes!(&SnapshotV2::from(snapshot))),
     }
 }
 

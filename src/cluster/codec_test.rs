@@ -318,7 +318,7 @@ const SNAPSHOT_V1: &str = "\
     03030303030303030303030303000000d8feffff0100000080ffffff01000000a0ffffff01000000b8ffffff\
     01000000bcffffff0100000000000000c8000000000000000800000000000000e803000000000000";
 
-/// An entry with a snapshot, as it is written at feature level 2.
+/// An entry with a snapshot, as it was written at feature level 2.
 const SNAPSHOT_V2: &str = "\
     01000100000000000900020020020000612e6578616d706c65612e6578616d706c652e6f726700004f555453\
     494445ff8d000000e9ffffff944a0000612e696e7465726e616c00000100000089000000c4ffffff84230000\
@@ -362,10 +362,26 @@ fn what_the_first_release_wrote_is_read() {
 }
 
 #[test]
-fn a_cluster_of_level_2_gets_snapshots_that_its_nodes_can_read() {
+fn the_snapshots_of_earlier_feature_levels_are_read() {
     let snapshot = [MetadataRecord::Snapshot(Box::new(level_2_snapshot()))];
-    assert_eq!(encode(&snapshot), unhex(SNAPSHOT_V2));
     assert_eq!(decode(&unhex(SNAPSHOT_V2)).unwrap(), snapshot);
+
+    let mut versions = Vec::new();
+    for record in samples() {
+        let MetadataRecord::Snapshot(snapshot) = &record else {
+            continue;
+        };
+        let (version, archive) = match snapshot.features.get(LEVEL_FEATURE) {
+            Some(3) => (3, bytes!(&SnapshotV3::from(&**snapshot))),
+            Some(5) => (5, bytes!(&SnapshotV5::from(&**snapshot))),
+            Some(6) => (6, bytes!(&SnapshotV6::from(&**snapshot))),
+            Some(7) => (7, bytes!(&SnapshotV7::from(&**snapshot))),
+            _ => continue,
+        };
+        assert_eq!(decode_snapshot(version, &archive), Ok(record));
+        versions.push(version);
+    }
+    assert_eq!(versions, [3, 5, 7, 6]);
 }
 
 #[test]

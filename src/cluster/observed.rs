@@ -24,8 +24,8 @@ pub struct ObservedState {
     pub out_of_sync: BTreeSet<(GroupId, NodeId)>,
     /// The latest disk report of each node.
     pub disks: BTreeMap<NodeId, DiskUsage>,
-    /// Whether all nodes report their disks, so that the planner waits for a missing report.
-    /// Otherwise it plans by replica counts alone.
+    /// Whether nodes report their disks, as they do once the cluster has formed. The planner then
+    /// waits for a missing report. Otherwise it plans by replica counts alone.
     pub expects_disk_reports: bool,
 }
 

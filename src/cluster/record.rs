@@ -72,17 +72,17 @@ pub enum MetadataRecord {
     },
     /// Replaces the whole image.
     Snapshot(Box<MetadataSnapshot>),
-    /// Changes a user, an ACL, a quota or a security entry. Needs feature level 5.
+    /// Changes a user, an ACL, a quota or a security entry.
     Policy(PolicyChange),
-    /// Sets the mirroring role that a topic's partitions must take. Needs feature level 6.
+    /// Sets the mirroring role that a topic's partitions must take.
     Mirror(TopicId, MirrorTarget),
-    /// Changes the metadata about mirroring between two clusters. Needs feature level 7. Of a
+    /// Changes the metadata about mirroring between two clusters. Of a
     /// settings update, only the topic name and the source's settings are used. A separate record
     /// changes the topic's own configs.
     Pair(PairChange),
-    /// Changes the metadata of tiered storage. Needs feature level 7.
+    /// Changes the metadata of tiered storage.
     Tier(TierChange),
-    /// Sets the offset floor of a recovered partition. Needs feature level 8.
+    /// Sets the offset floor of a recovered partition.
     OffsetFloor(OffsetFloor),
 }
 
@@ -109,10 +109,6 @@ pub const FEATURE_LEVEL_MAX: u16 = 10;
 /// The feature level from which nodes can join and leave, and partitions can move.
 pub(crate) const LEVEL_OF_MOVES: u16 = 3;
 
-/// The feature level from which a partition that has lost its quorum can continue with one
-/// surviving replica.
-pub(crate) const LEVEL_OF_FORCED_RECONFIGURATION: u16 = 4;
-
 /// The feature level from which all nodes follow the rules of `docs/reliability.md` that need their
 /// own records or messages.
 pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
@@ -121,45 +117,12 @@ pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 /// authority can be replaced while nodes run.
 pub const LEVEL_OF_JOIN_TOKENS: u16 = 6;
 
-/// The feature level from which a node's metrics report for the status may exceed 256 KiB.
-pub const LEVEL_OF_LONG_REPORTS: u16 = 6;
-
-/// The feature level from which nodes query each other about individual topics and groups for the
-/// status page.
-pub const LEVEL_OF_LOOKUPS: u16 = 6;
-
 /// The feature level from which a cluster has users, ACLs and quotas.
 pub(crate) const LEVEL_OF_POLICY: u16 = 5;
 
 /// The feature level from which the controller authorizes forwarded changes, and records that ACLs
 /// are enforced.
 pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
-
-/// The feature level from which topics can mirror those of another cluster.
-pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
-
-/// The feature level from which a cluster stores what a switch between clusters needs: the authors
-/// of offsets, the progress of mirrors in both directions, and the topics of each pair of clusters.
-pub const LEVEL_OF_MIRROR_FACTS: u16 = 7;
-
-/// The feature level from which a mirror stores how many offsets it has skipped.
-pub const LEVEL_OF_SKIPPED_OFFSETS: u16 = 8;
-
-/// The feature level from which topics can keep their records in a bucket.
-pub const LEVEL_OF_TIERING: u16 = 7;
-
-/// The feature level from which a partition stores its losses in the bucket, and an object shows
-/// that its upload was checked.
-pub const LEVEL_OF_BUCKET_CHECKS: u16 = 8;
-
-/// The feature level from which a recovered partition skips the offsets of its lost records.
-pub const LEVEL_OF_OFFSET_JUMPS: u16 = 8;
-
-/// The feature level that a node must support to learn of an operator's preferred leader election.
-pub const LEVEL_OF_REQUESTED_ELECTIONS: u16 = 8;
-
-/// The feature level from which the schema registry can write, and the metadata guards its ids.
-pub const LEVEL_OF_REGISTRY: u16 = 9;
 
 /// The feature level from which nodes follow the safe defaults that version 0.6 can't read or
 /// enforce.

@@ -123,8 +123,7 @@ pub trait TopicCatalog {
     fn leader_epoch(&self, _topic: TopicId, _partition: PartitionIndex) -> Option<LeaderEpoch> {
         None
     }
-    /// Returns a topic's role in mirroring. Returns `None` for an unknown topic, and below the
-    /// feature level that stores the authors of offsets.
+    /// Returns a topic's role in mirroring. Returns `None` for an unknown topic.
     fn role(&self, _topic: TopicId) -> Option<TopicRole> {
         None
     }

@@ -82,8 +82,6 @@ pub struct ClusterMetrics {
     pub controller: Option<i32>,
     /// Whether this node can reach a majority of the controller quorum.
     pub has_quorum: bool,
-    /// Whether all nodes accept reports above 256 KiB, as they do from feature level 6 on.
-    pub supports_long_reports: bool,
     pub partitions: u32,
     /// The number of partitions that this node leads.
     pub leader_partitions: u32,

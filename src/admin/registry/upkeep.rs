@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use corelog_cluster::{LEVEL_OF_REGISTRY, MetadataImage, SCHEMAS_TOPIC};
+use corelog_cluster::{MetadataImage, SCHEMAS_TOPIC};
 use corelog_metrics::{Finding, FindingKind, FindingSubject};
 use tokio::time::{Instant, sleep};
 
@@ -48,7 +48,7 @@ impl Registry {
 
     /// Protects the topic, and the ids that only the topic or only the metadata knows.
     async fn guard_ids(&self, image: &MetadataImage) -> Result<()> {
-        if image.feature_level() < LEVEL_OF_REGISTRY {
+        if image.is_forming() {
             return Ok(());
         }
         let node = self.node()?;

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, MirrorRole, NodeId, entropy};
 use corelog_cluster::{
-    Durability, LEVEL_OF_REGISTRY, MetadataImage, PolicyRequest, SCHEMAS_TOPIC, SchemaIdGuard,
-    TopicSpec,
+    Durability, MetadataImage, PolicyRequest, SCHEMAS_TOPIC, SchemaIdGuard, TopicSpec,
 };
 use corelog_record::{BatchBuilder, Codec};
 use tokio::sync::Mutex;
@@ -252,11 +251,6 @@ fn next_step<T>(
 pub(super) fn check_writable(image: &MetadataImage) -> Result<()> {
     if image.is_forming() {
         return Err(store_failed("the cluster is still being formed"));
-    }
-    if image.feature_level() < LEVEL_OF_REGISTRY {
-        return Err(read_only(format!(
-            "writes need feature level {LEVEL_OF_REGISTRY}: run `corelog cluster upgrade finalize`"
-        )));
     }
 
     let topic = image.topic_named(SCHEMAS_TOPIC);

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::{OffsetQuery, PartitionKey};
-use corelog_cluster::{
-    LEVEL_OF_SAFETY_RULES, MetadataImage, PartitionRegistration, QuotaKind, TopicImage,
-};
+use corelog_cluster::{MetadataImage, PartitionRegistration, QuotaKind, TopicImage};
 use corelog_front::ClientIdentity;
 use corelog_record::key_partition;
 use serde_json::{Value, json};
@@ -72,7 +70,7 @@ impl StatusService {
             let image = Arc::clone(&image);
             let partition = partition.clone();
             let key = PartitionKey { topic: topic.id, partition: partition.index };
-            rows.spawn(async move { (key, service.partition_row(&image, key, &partition).await) });
+            rows.spawn(async move { (key, service.partition_row(key, &partition).await) });
         }
 
         let mut rows = rows.join_all().await;
@@ -108,7 +106,9 @@ impl StatusService {
         let key = select_partition(topic, &search)?;
         let replicas =
             self.call_core(|reply_to| StatusCoreRequest::Replicas(key, reply_to)).await?;
-        self.check_leader_queryable(&image, replicas.leader)?;
+        if replicas.leader.is_none() {
+            return Err(StatusError::unavailable("this partition is offline"));
+        }
 
         let start = self.query_offset(key, OffsetQuery::Earliest).await?;
         let end = self.query_offset(key, OffsetQuery::Latest).await?;
@@ -244,14 +244,13 @@ impl StatusService {
     /// null if the leader can't be queried.
     async fn partition_row(
         &self,
-        image: &MetadataImage,
         key: PartitionKey,
         partition: &PartitionRegistration,
     ) -> Result<Value, StatusError> {
         let status = self.call_core(|reply_to| StatusCoreRequest::Replicas(key, reply_to)).await?;
 
         let mut offsets = [None, None];
-        if self.check_leader_queryable(image, status.leader).is_ok() {
+        if status.leader.is_some() {
             let start = self.query_offset(key, OffsetQuery::Earliest);
             let (start, end) = tokio::join!(start, self.query_offset(key, OffsetQuery::Latest));
             offsets = [start, end].map(|offset| offset.ok().map(|offset| offset.to_string()));
@@ -267,24 +266,6 @@ impl StatusService {
             "start": offsets[0],
             "end": offsets[1],
         }))
-    }
-
-    /// Fails if the partition is offline, or if another node leads it and the feature level does
-    /// not allow queries between nodes yet.
-    fn check_leader_queryable(
-        &self,
-        image: &MetadataImage,
-        leader: Option<NodeId>,
-    ) -> Result<(), StatusError> {
-        let leader = leader.ok_or_else(|| StatusError::unavailable("this partition is offline"))?;
-        if leader == self.broker_context()?.local_node
-            || image.feature_level() >= LEVEL_OF_SAFETY_RULES
-        {
-            return Ok(());
-        }
-        Err(StatusError::unavailable(format!(
-            "node {leader} leads this partition, and can't be queried until the upgrade is finalized: use 'corelog consume'"
-        )))
     }
 
     /// Looks up an offset at the partition's leader.

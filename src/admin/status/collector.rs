@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use corelog_base::{NodeId, TimestampMs};
-use corelog_cluster::{LEVEL_OF_LONG_REPORTS, MetadataImage};
+use corelog_cluster::MetadataImage;
 use corelog_metrics::{ClusterOverview, FindingSummary, MetricsReport, ReceivedReport};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -163,32 +163,13 @@ impl ReportCache {
     }
 }
 
-/// Returns a message for each reason why `status` may lack stats of topics and groups.
-pub(super) fn missing_stats_notes(status: &ClusterOverview, feature_level: u16) -> Vec<String> {
-    let may_be_truncated = status.nodes.len() > 1 && feature_level < LEVEL_OF_LONG_REPORTS;
-    let truncation_note =
-        "other nodes report only their largest metrics until the upgrade is finalized";
+/// Returns a message for each node whose stats of topics and groups are missing from `status`.
+pub(super) fn missing_stats_notes(status: &ClusterOverview) -> Vec<String> {
     let without_stats = status.nodes.iter().filter(|node| node.figures.is_none());
-    without_stats
-        .map(|node| format!("node {} has not told its figures", node.id))
-        .chain(may_be_truncated.then(|| truncation_note.to_owned()))
-        .collect()
+    without_stats.map(|node| format!("node {} has not told its figures", node.id)).collect()
 }
 
 pub(super) fn wall_clock_now() -> TimestampMs {
     let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     TimestampMs(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lists_may_be_incomplete_until_the_upgrade_is_finalized() {
-        let two_nodes = r#"{"nodes": [{"id": 1, "figures": {}}, {"id": 2, "figures": {}}]}"#;
-        let status: ClusterOverview = serde_json::from_str(two_nodes).unwrap();
-        assert!(missing_stats_notes(&status, LEVEL_OF_LONG_REPORTS).is_empty());
-        assert_eq!(missing_stats_notes(&status, LEVEL_OF_LONG_REPORTS - 1).len(), 1);
-    }
 }

@@ -56,7 +56,7 @@ impl StatusService {
             |group| json!(group),
         )?;
 
-        page["gaps"] = missing_stats_notes(status, image.feature_level()).into();
+        page["gaps"] = missing_stats_notes(status).into();
         Ok(page)
     }
 

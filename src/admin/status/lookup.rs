@@ -2,16 +2,13 @@
 //!
 //! Requests and responses travel as JSON. Keys may be added, but none may change its name or
 //! meaning. The requesting node applies the viewer's ACLs.
-//!
-//! Nodes before 0.4.0 serve neither extents nor outcomes of transactions, and the status page
-//! reports that they are missing.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use corelog_base::{NodeId, TopicId};
-use corelog_cluster::{LEVEL_OF_LOOKUPS, MetadataImage};
+use corelog_cluster::MetadataImage;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -89,7 +86,7 @@ impl StatusService {
     /// Runs a lookup on all nodes, including this one, and gathers their responses. A node that
     /// fails is noted in the result, and does not fail the lookup.
     ///
-    /// A lookup needs feature level 6, and waits two seconds for the responses.
+    /// A lookup waits two seconds for the responses.
     pub(super) async fn look_up(
         &self,
         image: &MetadataImage,
@@ -111,17 +108,12 @@ impl StatusService {
                 .extend(serde_json::from_slice::<LookupResult>(&json).map(|result| (node, result)));
         }
 
-        let no_response_reason = if image.feature_level() < LEVEL_OF_LOOKUPS {
-            "can't be queried until the upgrade is finalized"
-        } else {
-            "has not responded"
-        };
         let mut responses = LookupResponses::default();
         for node in image.nodes().map(|node| node.id) {
             match results.remove(&node) {
                 Some(Ok(response)) => drop(responses.by_node.insert(node, response)),
                 Some(Err(message)) => responses.failures.push(format!("node {node}: {message}")),
-                None => responses.failures.push(format!("node {node} {no_response_reason}")),
+                None => responses.failures.push(format!("node {node} has not responded")),
             }
         }
 

@@ -180,7 +180,7 @@ impl StatusService {
     /// Publishes this node's latest report to viewers and to the other nodes.
     pub fn publish_report(&self, report: MetricsReport, cluster: &ClusterMetrics) {
         if cluster.nodes > 1 {
-            self.0.core_requests.publish_report(report.clone().encode(cluster).into());
+            self.0.core_requests.publish_report(report.clone().encode().into());
         }
         self.0.collector.set_local_report(report);
     }

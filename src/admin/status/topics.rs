@@ -3,9 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use corelog_cluster::{
-    ConfigSource, LEVEL_OF_LOOKUPS, MetadataImage, PartitionRegistration, TopicImage,
-};
+use corelog_cluster::{ConfigSource, MetadataImage, PartitionRegistration, TopicImage};
 use corelog_front::ClientIdentity;
 use corelog_metrics::{ClusterOverview, NodeOverview, StatusResource};
 use serde::Serialize;
@@ -51,7 +49,7 @@ impl StatusService {
             .iter()
             .filter(|stats| permissions.may_describe(StatusResource::Topic(&stats.name)));
         let rows = visible.filter_map(|stats| {
-            Some(TopicRow::new(status, image, image.topic_named(&stats.name)?, Some(stats)))
+            Some(TopicRow::new(status, image.topic_named(&stats.name)?, Some(stats)))
         });
 
         let mut page = query.select_page(
@@ -68,7 +66,7 @@ impl StatusService {
             |row| json!(row),
         )?;
 
-        page["gaps"] = missing_stats_notes(status, image.feature_level()).into();
+        page["gaps"] = missing_stats_notes(status).into();
         Ok(page)
     }
 
@@ -151,23 +149,17 @@ impl<'a> TopicRow<'a> {
     /// Builds a topic's row. Omits `stats` unless they cover every partition.
     fn new(
         status: &ClusterOverview,
-        image: &MetadataImage,
         topic: &'a TopicImage,
         stats: Option<&corelog_metrics::TopicOverview>,
     ) -> Self {
         let stats = stats
             .filter(|_| topic.partitions().iter().all(|partition| is_measured(status, partition)));
 
-        // The reports of earlier versions count no records.
-        let has_record_counts =
-            status.nodes.len() == 1 || image.feature_level() >= LEVEL_OF_LOOKUPS;
         Self {
             name: &topic.name,
             partitions: topic.partition_count(),
             replicas: topic.replication_factor(),
-            in_records_per_second: stats
-                .filter(|_| has_record_counts)
-                .map(|stats| stats.in_records_per_second),
+            in_records_per_second: stats.map(|stats| stats.in_records_per_second),
             in_bytes_per_second: stats.map(|stats| stats.in_bytes_per_second),
             out_bytes_per_second: stats.map(|stats| stats.out_bytes_per_second),
             size_bytes: stats.map(|stats| stats.size_bytes),

@@ -3,7 +3,7 @@
 
 use corelog_base::{NodeId, TimestampMs};
 use corelog_broker::{ClusterHealth, NodeHealth};
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, MetadataImage, MoveReason, NodeState, is_internal};
+use corelog_cluster::{MetadataImage, MoveReason, NodeState, is_internal};
 use corelog_metrics::{
     ClusterOverview, FindingSummary, NodeOverview, ReassignmentOverview, Severity, StatusFinding,
     TopicOverview,
@@ -42,7 +42,7 @@ pub(super) fn topology_status(
         now_ms: now.0,
         answered_by: local_node.0,
         cluster_id: image.cluster_id().map(|id| id.to_string()),
-        is_upgrade_finalized: image.feature_level() >= LEVEL_OF_SAFETY_RULES,
+        is_upgrade_finalized: true,
         partitions: health.partition_count,
         offline: health.leaderless,
         under_replicated: health.under_replicated,

@@ -4,8 +4,7 @@ use std::ops::ControlFlow;
 
 use corelog_base::{GroupId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
 use corelog_cluster::{
-    AclOperation, GroupSettings as ConfiguredGroupSettings, LEVEL_OF_MIRROR_FACTS, MetadataImage,
-    Requester, ResourceType,
+    AclOperation, GroupSettings as ConfiguredGroupSettings, MetadataImage, Requester, ResourceType,
 };
 use corelog_coordinator::groups::{TopicRole, TopicViewer};
 use corelog_coordinator::{
@@ -66,10 +65,6 @@ impl TopicCatalog for ImageTopics<'_> {
     }
 
     fn role(&self, topic: TopicId) -> Option<TopicRole> {
-        if self.0.feature_level() < LEVEL_OF_MIRROR_FACTS {
-            return None;
-        }
-
         let Some(mirror) = self.0.topic(topic)?.mirror() else {
             return Some(TopicRole::default());
         };

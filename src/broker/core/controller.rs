@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, NodeId};
-use corelog_cluster::{ErrorKind, LEVEL_OF_ENFORCEMENT};
+use corelog_cluster::LEVEL_OF_ENFORCEMENT;
 
 use super::peers::PeerCallError;
 use super::{Core, peers};
@@ -111,15 +111,6 @@ async fn forward_admin_request(
 ) -> Result<AdminReply> {
     let deadline = core.rt.now() + wait_max;
     let request = PeerRequest::Admin(authorize_for_old_controller(core, request).await?);
-    if !peers::supports_call(core, node, request.call()) {
-        return Err(Error::Cluster(corelog_cluster::Error {
-            kind: ErrorKind::InvalidRequest,
-            message: format!(
-                "node {node} is the controller and may run an older version of corelog, which doesn't \
-                 support this request: start the newer version there"
-            ),
-        }));
-    }
 
     let call = peers::call_node(core, node, METADATA_CORE, request, wait_max);
     match call.await {

@@ -1,7 +1,7 @@
 //! Reports this node's free disk space and replica sizes to the controller, for the placement
 //! planner.
 //!
-//! Reports need feature level 5. The planner moves nothing to a node that has not reported.
+//! The planner moves nothing to a node that has not reported.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use corelog_cluster::ReplicaSize;
 use super::core::Core;
 use super::transport::FramePriority;
 use crate::api::PartitionSize;
-use crate::remote::{Call, Frame};
+use crate::remote::Frame;
 use crate::status::report::DiskReport;
 use crate::step::message::METADATA_CORE;
 use crate::step::shard_requests;
@@ -64,10 +64,9 @@ pub(super) async fn run(core: Rc<Core>) {
     }
 }
 
-/// Returns the controller's node, if the controller supports disk reports and needs one from this
-/// node.
+/// Returns the controller's node, if the controller needs a disk report from this node.
 fn report_recipient(view: &View<'_>) -> Option<NodeId> {
-    let is_needed = view.image.feature_level() >= Call::ReportDisk.feature_level()
+    let is_needed = !view.image.is_forming()
         && view.boot.is_complete()
         && view.image.node(view.node).is_some()
         && view.has_peers();

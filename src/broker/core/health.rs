@@ -19,7 +19,7 @@ use crate::health::{
     HealthVerdict, NodeReports, StopVerdict, check_may_stop, cluster, local_groups,
     merge_summaries, report_findings,
 };
-use crate::remote::{Call, PeerRequest, PeerResponse};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::status::report::{CoreLink, HealthReport};
 use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply, ShardRequest};
 
@@ -112,15 +112,10 @@ async fn collect_consistent_reports(core: &Rc<Core>) -> ClusterReports {
     collect_reports(core).await
 }
 
-/// Requests the health report of every node once. Skips nodes whose version has no reports, and
-/// unreachable nodes, which the verdict lists anyway.
+/// Requests the health report of every node once. Skips unreachable nodes, which the verdict lists
+/// anyway.
 async fn collect_reports(core: &Rc<Core>) -> ClusterReports {
-    let targets = core
-        .other_nodes()
-        .into_iter()
-        .filter(|node| peers::supports_call(core, *node, Call::Health))
-        .map(|node| (node, METADATA_CORE))
-        .collect();
+    let targets = core.other_nodes().into_iter().map(|node| (node, METADATA_CORE)).collect();
 
     // Send to the local cores first, so that they work while the other nodes do.
     let pending = request_core_reports(core).await;
@@ -237,8 +232,6 @@ pub(super) fn shutdown_report() -> ShardReply {
 
 /// Sends a request to each of the remote `targets` concurrently, and returns their replies. Retries
 /// until a target has replied, its node is unreachable, or `wait_max` has passed.
-///
-/// The caller must have checked that the nodes support the request.
 pub(super) async fn call_all(
     core: &Core,
     targets: BTreeSet<(NodeId, CoreId)>,
@@ -254,7 +247,7 @@ pub(super) async fn call_all(
         // Send all requests before the first reply is awaited.
         let mut pending = Vec::new();
         for &(node, core_id) in &remaining {
-            let sent = peers::send_supported_request(core, node, core_id, make_request());
+            let sent = peers::send_request(core, node, core_id, make_request());
             if let Some((guard, receiver)) = sent {
                 pending.push(((node, core_id), guard, receiver));
             }

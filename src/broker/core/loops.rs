@@ -3,12 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_rt::timeout;
 
 use super::core::Core;
 use super::{announce, clock_file, controller, disk_report, permit, tier, witness};
-use crate::health::cluster::feature_level_warning;
 use crate::health::outages::OutageLogger;
 use crate::repair::kept_logs;
 use crate::replication::{REPORT_RETRY_INTERVAL, ReplicationDriver, transfer};
@@ -36,7 +34,6 @@ pub(super) fn spawn(core: &Rc<Core>) {
             let task_core = Rc::clone(core);
             rt.spawn(async move { controller::catch_up_at_start(&task_core).await });
         }
-        rt.spawn(warn_if_not_finalized(Rc::clone(core)));
         rt.spawn(clock_file::write_periodically(Rc::clone(core)));
         rt.spawn(witness::run(Rc::clone(core)));
         rt.spawn(disk_report::run(Rc::clone(core)));
@@ -166,15 +163,4 @@ async fn scrub_and_sweep(core: Rc<Core>) {
 
     core.log.start_scrubber();
     kept_logs::sweep(&core).await;
-}
-
-/// Logs once that the feature level is not finalized.
-async fn warn_if_not_finalized(core: Rc<Core>) {
-    while core.view(|view| view.image.feature_level()) < LEVEL_OF_SAFETY_RULES {
-        if let Some(warning) = core.view(feature_level_warning) {
-            tracing::warn!("{warning}");
-            return;
-        }
-        core.rt.sleep(UPKEEP_INTERVAL).await;
-    }
 }

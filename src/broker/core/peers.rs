@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId};
-use corelog_cluster::{SUPPORTED_FEATURE_LEVELS, core_of};
+use corelog_cluster::core_of;
 use corelog_consensus::PeerMessage;
 use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
@@ -42,24 +42,6 @@ pub(crate) fn remote_owner(core: &Core, node: NodeId, group: GroupId) -> CoreId 
     core_of(group, core_count.unwrap_or(1))
 }
 
-/// Returns whether `node` runs a version that can decode `call`. A node that has not registered is
-/// assumed to support only the lowest feature level.
-pub(crate) fn supports_call(core: &Core, node: NodeId, call: Call) -> bool {
-    let level = call.feature_level();
-    if level <= *SUPPORTED_FEATURE_LEVELS.start() {
-        return true;
-    }
-
-    core.view(|view| {
-        view.image.node(node).is_some_and(|registered| level <= *registered.supported_levels.end())
-    })
-}
-
-/// Returns whether the cluster has finalized the feature level that `call` needs.
-pub(super) fn cluster_supports_call(core: &Core, call: Call) -> bool {
-    core.view(|view| view.image.feature_level()) >= call.feature_level()
-}
-
 /// Sends a request to a core of another broker, and waits at most `wait_max` for the response.
 pub(crate) async fn call_node(
     core: &Core,
@@ -81,21 +63,8 @@ pub(crate) async fn call_node(
 /// Sends a request to a core of another broker. Returns a guard that frees the request's slot when
 /// dropped, and the receiver of the response, which may never arrive.
 ///
-/// Returns `None` if the node doesn't support the call, or the request was certainly not sent.
+/// Returns `None` if the request was certainly not sent.
 pub(super) fn send_request(
-    core: &Core,
-    node: NodeId,
-    remote_core: CoreId,
-    request: PeerRequest,
-) -> Option<(SlotGuard<'_>, Receiver<ShardReply>)> {
-    if !supports_call(core, node, request.call()) {
-        return None;
-    }
-    send_supported_request(core, node, remote_core, request)
-}
-
-/// Sends a request like [`send_request`], for a caller that has checked the feature level itself.
-pub(super) fn send_supported_request(
     core: &Core,
     node: NodeId,
     remote_core: CoreId,

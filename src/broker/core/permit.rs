@@ -1,7 +1,7 @@
 //! The quorum read of the metadata. It grants the permit to delete and the lease on topic names,
 //! and compares the nodes' clocks.
 //!
-//! The read writes nothing, and uses only requests that every released version supports:
+//! The read writes nothing:
 //!
 //! 1. Each node reports which node it considers the controller.
 //! 2. The controller reports its high watermark and its voters. A majority of these voters must
@@ -195,8 +195,6 @@ async fn finish_quorum_read(core: &Rc<Core>, quorum: &QuorumStatus, started: Mon
 }
 
 /// Polls the members as [`poll_members`] does, and passes their times to this core's clock.
-///
-/// A node of version 0.1.0 responds without a time, and its clock is not counted.
 async fn poll_members_and_clocks(
     core: &Rc<Core>,
     is_enough: HasEnoughResponses,

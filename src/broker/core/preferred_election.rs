@@ -5,19 +5,16 @@ use std::rc::Rc;
 use corelog_base::NodeId;
 
 use super::core::Core;
-use super::peers::supports_call;
 use super::transport::FramePriority;
-use crate::remote::{Call, Frame};
+use crate::remote::Frame;
 use crate::replication::ReplicationDriver;
 use crate::step::message::{METADATA_CORE, MeshMessage};
 
 /// Ends the backoff of leader transfers to `preferred` on all nodes. The messages may be lost.
 pub(crate) fn end_backoff_in_cluster(core: &Rc<Core>, preferred: NodeId) {
     for node in core.other_nodes() {
-        if supports_call(core, node, Call::ElectPreferred) {
-            let frame = Frame::ElectPreferred(preferred).encode();
-            core.peers.send(node, METADATA_CORE, FramePriority::Urgent, frame);
-        }
+        let frame = Frame::ElectPreferred(preferred).encode();
+        core.peers.send(node, METADATA_CORE, FramePriority::Urgent, frame);
     }
 
     end_backoff_on_node(core, preferred);

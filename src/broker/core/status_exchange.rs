@@ -13,8 +13,7 @@ use corelog_base::{CollectTree, NodeId};
 
 use super::core::Core;
 use super::health::call_all;
-use super::peers;
-use crate::remote::{Call, PeerRequest, PeerResponse};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply};
 
 /// How long to wait for the status reports of the other nodes.
@@ -36,16 +35,9 @@ pub(crate) struct PublishedStatus {
 }
 
 /// Requests the status report of every other node, or runs `lookup` on each. Returns the responses
-/// that arrive in time. Sends nothing below the feature level of the call.
+/// that arrive in time.
 pub(crate) async fn query_peers(core: &Core, lookup: Option<Bytes>) -> Vec<(NodeId, Bytes)> {
-    let (call, wait_max) = match lookup {
-        Some(_) => (Call::StatusLookup, LOOKUP_WAIT_MAX),
-        None => (Call::Status, REPORT_WAIT_MAX),
-    };
-    if !peers::cluster_supports_call(core, call) {
-        return Vec::new();
-    }
-
+    let wait_max = if lookup.is_some() { LOOKUP_WAIT_MAX } else { REPORT_WAIT_MAX };
     let targets = core.other_nodes().into_iter().map(|node| (node, METADATA_CORE)).collect_tree();
     let replies = call_all(core, targets, wait_max, || match &lookup {
         Some(query) => PeerRequest::StatusLookup(query.clone()),

@@ -10,7 +10,7 @@ use corelog_consensus::ConsensusInput;
 
 use super::core::Core;
 use super::peers;
-use crate::remote::{Call, PeerRequest, PeerResponse};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::replication::controller_move::ControllerMove;
 use crate::status::witness::{MergedWitnessReports, WitnessReport};
 use crate::step::message::{METADATA_CORE, MeshMessage, ReplyTo, ShardReply};
@@ -81,21 +81,12 @@ fn move_controller_if_needed(
     core.run(|_, effects| effects.consensus_inputs.push(input));
 }
 
-/// Returns whether the cluster's feature level supports witness requests.
-pub(crate) fn is_supported(core: &Core) -> bool {
-    peers::cluster_supports_call(core, Call::Witness)
-}
-
 /// Requests a report on `unreachable_nodes` from every reachable node, and returns those that
-/// arrive in time. Returns none below feature level 5.
+/// arrive in time.
 pub(crate) async fn query_witnesses(
     core: &Core,
     unreachable_nodes: &[NodeId],
 ) -> Vec<(NodeId, WitnessReport)> {
-    if !is_supported(core) {
-        return Vec::new();
-    }
-
     // Send all requests before the first response is awaited.
     let deadline = core.rt.now() + RESPONSE_WAIT_MAX;
     let mut pending = Vec::new();
@@ -104,7 +95,7 @@ pub(crate) async fn query_witnesses(
             continue;
         }
         let request = PeerRequest::Witness(unreachable_nodes.to_vec());
-        if let Some(sent) = peers::send_supported_request(core, node, METADATA_CORE, request) {
+        if let Some(sent) = peers::send_request(core, node, METADATA_CORE, request) {
             pending.push((node, sent));
         }
     }

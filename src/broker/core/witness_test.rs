@@ -1,7 +1,7 @@
 //! Tests how the reports of witnesses affect routing while a link is cut.
 
 use corelog_base::{CoreId, GroupId, LeaderEpoch};
-use corelog_cluster::{LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, MetadataRecord, NodeRegistration};
+use corelog_cluster::{MetadataRecord, NodeRegistration};
 
 use super::super::inbox;
 use super::super::testing::{CoreFixture, NODE, check, member};
@@ -14,21 +14,14 @@ use crate::status::witness::WitnessedGroup;
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// Registers nodes 1, 2 and 3 as the controller quorum, at feature level `level`. Node 2 leads the
-/// returned partition, and node 1 has no replica of it.
-fn set_up_cluster(bench: &CoreFixture, level: u16) -> (Broker, PartitionKey) {
-    let node = |id| NodeRegistration {
-        id: NodeId(id),
-        cores: 1,
-        supported_levels: 2..=LEVEL_OF_SAFETY_RULES,
-        ..NodeRegistration::default()
-    };
+/// Registers nodes 1, 2 and 3 as the controller quorum. Node 2 leads the returned partition, and
+/// node 1 has no replica of it.
+fn set_up_cluster(bench: &CoreFixture) -> (Broker, PartitionKey) {
+    let node = |id| NodeRegistration { id: NodeId(id), cores: 1, ..NodeRegistration::default() };
 
-    let name = LEVEL_FEATURE.to_owned();
     let mut records: Vec<MetadataRecord> =
         (1..=3).map(|id| MetadataRecord::Node(node(id))).collect();
     records.push(MetadataRecord::Voters((1..=3).map(member).collect()));
-    records.push(MetadataRecord::Feature { name, level });
 
     for record in records {
         let _ = bench.core.shard.with(|shard| shard.image_mut().apply(&record));
@@ -72,7 +65,7 @@ fn led_by_two() -> Leadership {
 #[test]
 fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
     check(3, |bench| async move {
-        let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let (broker, key) = set_up_cluster(&bench);
         let group = bench.core.view(|view| view.group_of(key)).unwrap();
 
         broker.set_peer_reachable(TWO, false);
@@ -97,7 +90,7 @@ fn a_leader_behind_a_cut_link_is_named_for_as_long_as_a_witness_reaches_it() {
 #[test]
 fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
     check(3, |bench| async move {
-        let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let (broker, key) = set_up_cluster(&bench);
         let group = bench.core.view(|view| view.group_of(key)).unwrap();
         assert_eq!((broker.admin_node(), broker.is_cut_off()), (NODE, false));
 
@@ -113,20 +106,9 @@ fn a_node_is_cut_off_without_the_controller_or_its_quorum() {
 }
 
 #[test]
-fn no_witness_is_queried_before_the_upgrade_is_finalized() {
-    check(3, |bench| async move {
-        let (broker, key) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES - 1);
-        let group = bench.core.view(|view| view.group_of(key)).unwrap();
-        broker.set_peer_reachable(TWO, false);
-        act_as_witness(&bench, Some(&[group])).await;
-        assert_eq!(broker.route(key).leadership.leader, None);
-    });
-}
-
-#[test]
 fn a_witness_reports_only_on_nodes_that_it_reaches() {
     check(3, |bench| async move {
-        let (broker, _) = set_up_cluster(&bench, LEVEL_OF_SAFETY_RULES);
+        let (broker, _) = set_up_cluster(&bench);
         let query = || {
             let frame = Frame::Request {
                 reply_core: CoreId(0),

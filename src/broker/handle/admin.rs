@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use corelog_base::{ProducerEpoch, ProducerId, TypedRequest};
-use corelog_cluster::{
-    MirrorRequest, PolicyRequest, check_mirror_level, check_pair_level, check_policy_level,
-};
+use corelog_cluster::PolicyRequest;
 
 use super::config_file;
 use crate::api::admin::AdminRequest;
@@ -38,7 +36,6 @@ impl Broker {
             _ => None,
         };
 
-        self.check_feature_level(request.without_envelope()).await?;
         let reply = controller::send_admin_request(&self.0, request, wait_max).await?;
 
         if let Some(incarnation) = local_incarnation {
@@ -55,25 +52,6 @@ impl Broker {
             Ok(outcomes) => outcomes,
             Err(error) => vec![Err(error); part_count],
         }
-    }
-
-    /// Refuses a request that needs a higher feature level than the cluster has. This node checks
-    /// that, because an older controller could not decode the request.
-    async fn check_feature_level(&self, request: &AdminRequest) -> Result<()> {
-        let check = match request {
-            AdminRequest::Policy(_) => check_policy_level,
-            AdminRequest::Mirror(parts) if parts.iter().any(MirrorRequest::is_pair_change) => {
-                check_pair_level
-            }
-            AdminRequest::Mirror(_) => check_mirror_level,
-            _ => return Ok(()),
-        };
-
-        if self.image(check).is_err() {
-            // The upgrade may just have been finalized through another node.
-            self.catch_up_metadata().await;
-        }
-        self.image(check).map_err(Error::Cluster)
     }
 
     /// Requests the state of the controller quorum from the controller.

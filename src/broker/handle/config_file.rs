@@ -17,8 +17,8 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Reports the cluster-wide settings of this node's configuration file to the controller.
 ///
-/// If the feature level permits, this happens at once, so that an edit is in effect when the node
-/// is ready. Otherwise a background task reports once that level is finalized.
+/// This happens at once, so that an edit is in effect when the node is ready. If that fails, or the
+/// cluster is still forming, a background task repeats it.
 pub(super) async fn report_settings(core: &Rc<Core>, incarnation: u64) {
     let report = ConfigFileReport {
         node: core.node,

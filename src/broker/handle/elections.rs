@@ -64,14 +64,9 @@ impl Broker {
     }
 
     /// Pings all other nodes, and waits until each has responded or is marked as unreachable.
-    /// Returns `false` if that takes longer than `wait_max`. Below feature level 5, returns `true`
-    /// at once.
+    /// Returns `false` if that takes longer than `wait_max`.
     pub async fn probe_liveness(&self, wait_max: Duration) -> bool {
         let core = &self.0;
-        if !witness::is_supported(core) {
-            return true;
-        }
-
         let all_accounted_for = async {
             let mut silent_nodes = core.other_nodes();
             silent_nodes.retain(|node| core.can_reach(*node));

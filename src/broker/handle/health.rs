@@ -36,8 +36,8 @@ impl Broker {
     }
 
     /// Checks with fresh reports from all nodes whether all partitions and the controller quorum
-    /// stay available without `node`. A node that does not respond, or runs a version before 0.2.0,
-    /// counts as stopped too. Takes at most a few seconds.
+    /// stay available without `node`. A node that does not respond counts as stopped too. Takes at
+    /// most a few seconds.
     ///
     /// The obstacles name only the topics that `may_describe` accepts.
     pub async fn may_stop(

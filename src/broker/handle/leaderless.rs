@@ -4,15 +4,13 @@
 use std::time::Duration;
 
 use corelog_base::{GroupId, NodeId, Offset, OffsetNumbering, RaftMember, TypedRequest};
-use corelog_cluster::{CallerIdentity, LEVEL_OF_OFFSET_JUMPS, SurvivingReplica, core_of};
+use corelog_cluster::{CallerIdentity, SurvivingReplica, core_of};
 
 use crate::api::admin::AdminRequest;
-use crate::api::{
-    InspectionResult, PartitionKey, RemainingReplica, ReplicaInspection, admin_requests,
-};
+use crate::api::{PartitionKey, RemainingReplica, ReplicaInspection, admin_requests};
 use crate::core::{inspect, peers};
-use crate::remote::{Call, PeerRequest, PeerResponse};
-use crate::repair::leaderless::{LeaderlessPartition, RecoveryPlan, inspection_at_level_4};
+use crate::remote::{PeerRequest, PeerResponse};
+use crate::repair::leaderless::{LeaderlessPartition, RecoveryPlan};
 use crate::step::shard_requests;
 use crate::{Broker, Error, Result};
 
@@ -41,7 +39,7 @@ impl Broker {
             match self.query_remaining(node, group).await {
                 Ok(Some(remaining)) => {
                     let inspection = ReplicaInspection::State;
-                    match self.inspect_remaining(group, &remaining, inspection).await {
+                    match inspect::inspect_replica(&self.0, node, group, inspection).await {
                         Some(state) => candidates.push((remaining, state)),
                         None => survey.silent_nodes.push(node),
                     }
@@ -84,22 +82,6 @@ impl Broker {
         }
     }
 
-    /// Inspects a remaining replica on its node. If that node's version has no inspections, derives
-    /// the result from `remaining`. Returns `None` if the node does not respond.
-    pub(super) async fn inspect_remaining(
-        &self,
-        group: GroupId,
-        remaining: &RemainingReplica,
-        inspection: ReplicaInspection,
-    ) -> Option<InspectionResult> {
-        let node = remaining.replica.node;
-        if node == self.node() || peers::supports_call(&self.0, node, Call::InspectReplica) {
-            inspect::inspect_replica(&self.0, node, group, inspection).await
-        } else {
-            Some(inspection_at_level_4(remaining))
-        }
-    }
-
     /// Makes a replica read and verify all its segments, and returns whether it has finished. After
     /// `true`, [`Broker::survey_replicas`] includes the result.
     pub async fn poll_scrub(&self, key: PartitionKey, remaining: &RemainingReplica) -> bool {
@@ -107,7 +89,8 @@ impl Broker {
             return false;
         };
 
-        let state = self.inspect_remaining(group, remaining, ReplicaInspection::Scrub).await;
+        let node = remaining.replica.node;
+        let state = inspect::inspect_replica(&self.0, node, group, ReplicaInspection::Scrub).await;
         state.is_some_and(|state| state.is_scrubbed)
     }
 
@@ -133,9 +116,6 @@ impl Broker {
             let is_empty = survey.would_start_empty() || end == Offset(0) && !plan.loses_nothing;
             plan.starts_empty_despite_bucket = is_empty && image.was_ever_tiered(key.topic);
             plan.is_mirrored_in_reverse = topic.is_mirrored_in_reverse();
-            if image.feature_level() < LEVEL_OF_OFFSET_JUMPS {
-                return;
-            }
 
             let jump_target = topic.offset_floor_after_recovery(key.partition, end);
             if numbering == OffsetNumbering::Keep {

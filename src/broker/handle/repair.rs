@@ -10,7 +10,7 @@ use corelog_consensus::{Configuration, StateLoss};
 use crate::Broker;
 use crate::api::ReplicaInspection;
 use crate::core::{inspect, peers};
-use crate::remote::{Call, PeerRequest, PeerResponse};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::repair::leaderless::state_loss_of;
 use crate::replica::condition::ReplicaCondition;
 
@@ -92,14 +92,9 @@ impl Broker {
         }
 
         // A node reports no remaining replica both for a failed and for a lost one. An inspection
-        // distinguishes them, but version 0.1.0 doesn't support it.
-        let has_state = if peers::supports_call(&self.0, node, Call::InspectReplica) {
-            let inspection = ReplicaInspection::State;
-            let state = inspect::inspect_replica(&self.0, node, group, inspection).await;
-            state.is_none_or(|state| state.has_state)
-        } else {
-            false
-        };
+        // distinguishes them.
+        let state = inspect::inspect_replica(&self.0, node, group, ReplicaInspection::State).await;
+        let has_state = state.is_none_or(|state| state.has_state);
 
         match remaining {
             Some(replica) => state_loss_of(&replica, has_state),

@@ -33,8 +33,7 @@ impl Broker {
         self.0.published_status.with(|published| published.report = report);
     }
 
-    /// Returns the published metrics of the other nodes that respond within a second. The list is
-    /// empty until the upgrade is finalized.
+    /// Returns the published metrics of the other nodes that respond within a second.
     pub async fn peer_status_reports(&self) -> Vec<(NodeId, Bytes)> {
         status_exchange::query_peers(&self.0, None).await
     }
@@ -49,7 +48,7 @@ impl Broker {
     }
 
     /// Sends a lookup of the status page to all other nodes, and returns the responses that arrive
-    /// within two seconds. The list is empty below feature level 6.
+    /// within two seconds.
     pub async fn look_up_on_peers(&self, query: Bytes) -> Vec<(NodeId, Bytes)> {
         status_exchange::query_peers(&self.0, Some(query)).await
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use corelog_base::NodeId;
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, MetadataImage, NodeEndpoint};
+use corelog_cluster::{MetadataImage, NodeEndpoint};
 use corelog_metrics::{Finding, FindingKind, FindingSubject, FindingSummary, Findings};
 
 use super::reassignments::METADATA_BEHIND;
@@ -18,8 +18,6 @@ const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 /// The warning that native clients on other machines reach only some of the nodes.
 const NATIVE_UNREACHABLE: FindingKind = FindingKind::warning("native_unreachable");
-/// The warning that the feature level with the safety rules is not finalized.
-const LEVEL_NOT_FINALIZED: FindingKind = FindingKind::warning("level_not_finalized");
 /// The warning that a partition has two replicas, and so tolerates no failure.
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
 /// The warning that replicas of a partition share a rack although another rack is available.
@@ -30,8 +28,6 @@ const NO_ELECTION: FindingKind = FindingKind::warning("no_election");
 
 /// The warning that the cluster runs on a copy of a data directory, whose cause is not confirmed.
 const COPIED_DIRECTORY: FindingKind = FindingKind::warning("copied_directory");
-
-const FINALIZE_COMMAND: &str = "corelog cluster upgrade finalize";
 
 /// Returns the findings that concern the cluster rather than one node. `unresponsive` lists the
 /// reachable nodes that did not respond to the health request.
@@ -55,10 +51,6 @@ pub(crate) fn cluster_findings(
     let finding = check_native_addresses(&native_addresses).map(Finding::new);
     findings.set_or_clear(NATIVE_UNREACHABLE, FindingSubject::Cluster, finding);
 
-    let finding = check_feature_level(image)
-        .map(|message| Finding::new(message).with_command(FINALIZE_COMMAND));
-    findings.set_or_clear(LEVEL_NOT_FINALIZED, FindingSubject::Cluster, finding);
-
     findings.set_or_clear(
         METADATA_BEHIND,
         FindingSubject::Cluster,
@@ -76,52 +68,6 @@ pub(crate) fn cluster_findings(
         .into_iter()
         .map(|entry| FindingSummary { node: None, ..entry.into() })
         .collect()
-}
-
-/// Returns the warning to log if the feature level is not finalized. Returns `None` while this node
-/// is still catching up with the metadata at startup.
-pub(crate) fn feature_level_warning(view: &View<'_>) -> Option<String> {
-    if !view.boot.is_complete() {
-        return None;
-    }
-
-    let message = check_feature_level(view.image)?;
-    Some(format!("{message}; run '{FINALIZE_COMMAND}'"))
-}
-
-/// Returns a description of the consequences if a formed cluster is still below the feature level
-/// of the safety rules.
-fn check_feature_level(image: &MetadataImage) -> Option<String> {
-    if image.feature_level() >= LEVEL_OF_SAFETY_RULES || image.is_forming() {
-        return None;
-    }
-
-    // A single node needs none of the rules: its configuration file and clock are the cluster's.
-    if image.nodes().count() < 2 {
-        return Some(format!(
-            "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so no other node can join"
-        ));
-    }
-
-    let outdated: Vec<NodeId> = image
-        .nodes()
-        .filter(|node| *node.supported_levels.end() < LEVEL_OF_SAFETY_RULES)
-        .map(|node| node.id)
-        .collect();
-    let upgrade_hint = if outdated.is_empty() {
-        String::new()
-    } else {
-        format!(
-            ". First upgrade these nodes, which also don't notice a data directory that was restored from a backup: {}",
-            format_node_list(&outdated)
-        )
-    };
-
-    Some(format!(
-        "feature level {LEVEL_OF_SAFETY_RULES} is not finalized, so these rules don't protect yet: deleting needs a \
-         permit of the controller quorum; retention and durability are settings of the cluster, not of each node's \
-         file and clock. No new node can join{upgrade_hint}"
-    ))
 }
 
 /// Returns the finding that names the operator's two answers, while a copy is unconfirmed.

@@ -180,7 +180,7 @@ fn a_partition_that_its_leader_does_not_claim_is_offline() {
     assert!(hidden.partitions.unhealthy_partitions.is_empty() && !hidden.is_healthy());
     assert_eq!(cluster.may_stop(), [false; 3]);
 
-    // A node of an older version gets no health request, so its announcement still counts.
+    // Without a report of the node, its announcement still counts.
     cluster.reports.remove(&NodeId(1));
     assert!(cluster.health().is_healthy());
 }

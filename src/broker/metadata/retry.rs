@@ -148,8 +148,7 @@ fn matching_topic(image: &MetadataImage, spec: &TopicSpec) -> Option<CreatedTopi
     }
 
     let has_all_configs = spec.configs.iter().all(|(name, _)| topic.configs().contains_key(name));
-    // Below feature level 5, a topic with manual assignments has one more config.
-    let has_other_configs = !is_assigned && topic.configs().len() != spec.configs.len();
+    let has_other_configs = topic.configs().len() != spec.configs.len();
     if !has_all_configs || has_other_configs {
         return None;
     }

@@ -9,7 +9,6 @@ macro_rules! define_calls {
             $(#[$notification_doc:meta])*
             $notification:ident {
                 kind: $notification_kind:literal,
-                level: $notification_level:expr,
                 codec: $notification_codec:ty,
                 frame: $frame:pat,
             }
@@ -19,7 +18,6 @@ macro_rules! define_calls {
             $(#[$doc:meta])*
             $call:ident {
                 kind: $kind:literal,
-                level: $level:expr,
                 codec: $codec:ty,
                 request: $request:pat $(if $guard:expr)?,
                 $(
@@ -54,14 +52,6 @@ macro_rules! define_calls {
                 match self {
                     $(Self::$notification => $notification_kind,)*
                     $(Self::$call => $kind,)*
-                }
-            }
-
-            /// Returns the feature level that a node must support to decode this call.
-            pub(crate) fn feature_level(self) -> u16 {
-                match self {
-                    $(Self::$notification => $notification_level,)*
-                    $(Self::$call => $level,)*
                 }
             }
 

@@ -37,8 +37,7 @@ pub(super) struct RequestHeader {
 #[derive(Clone, Copy)]
 pub(super) struct ResponseHeader {
     kind: u8,
-    /// The sender's steady clock. Only a response about the controller quorum carries it. Versions
-    /// before 0.2.0 neither send nor read it.
+    /// The sender's steady clock. Only a response about the controller quorum carries it.
     pub(super) steady_clock: Option<TimestampMs>,
     /// The slot of the request that this frame responds to.
     slot: u64,

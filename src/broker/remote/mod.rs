@@ -7,7 +7,7 @@
 //! any frame. Raft repeats its messages, a request fails at its deadline or with its connection,
 //! and leaders are announced again when a node becomes reachable.
 //!
-//! `tests/released/frames/broker.txt` has each frame as releases wrote it; `samples` has its value.
+//! `tests/released/frames/broker.txt` has each frame as it is sent; `samples` has its value.
 
 mod calls;
 mod codecs;

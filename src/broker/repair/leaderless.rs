@@ -39,7 +39,7 @@ pub struct RecoveryPlan {
     pub starts_empty_despite_bucket: bool,
     /// Whether the partition's records are mirrored back to its former source.
     pub is_mirrored_in_reverse: bool,
-    /// The input from which the controller computes the offset floor. `None` below feature level 8.
+    /// The input from which the controller computes the offset floor. `None` if the topic is gone.
     pub(crate) log_end: Option<(Offset, OffsetNumbering)>,
 }
 
@@ -187,17 +187,6 @@ pub(crate) fn state_loss_of(remaining: &RemainingReplica, has_state: bool) -> St
     }
 }
 
-/// Derives the inspection result for a replica on version 0.1.0 (feature level 4), which reports
-/// nothing more and can't scrub on request.
-pub(crate) fn inspection_at_level_4(remaining: &RemainingReplica) -> InspectionResult {
-    InspectionResult {
-        has_state: remaining.is_complete,
-        is_corrupt: false,
-        is_scrubbed: true,
-        holds_log: false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use corelog_base::{LogIndex, Offset, Term};
@@ -220,6 +209,16 @@ mod tests {
                 voters: (1..=3).map(member).collect(),
                 ..Configuration::default()
             },
+        }
+    }
+
+    /// Returns the result of an inspection that finds no corruption.
+    fn scrubbed(remaining: &RemainingReplica) -> InspectionResult {
+        InspectionResult {
+            has_state: remaining.is_complete,
+            is_corrupt: false,
+            is_scrubbed: true,
+            holds_log: false,
         }
     }
 
@@ -248,7 +247,7 @@ mod tests {
         let check = |change: fn(&mut RemainingReplica, &mut InspectionResult), expected: bool| {
             let mut survivor = replica(1);
             survivor.configuration.voters.pop();
-            let mut report = inspection_at_level_4(&survivor);
+            let mut report = scrubbed(&survivor);
             change(&mut survivor, &mut report);
 
             let mut partition = LeaderlessPartition::default();
@@ -323,9 +322,8 @@ mod tests {
                 offsets: Offset(2)..Offset(2),
                 ..replica(id)
             };
-            let intact = InspectionResult { has_state, ..inspection_at_level_4(&empty) };
-            let corrupt =
-                InspectionResult { is_corrupt: true, ..inspection_at_level_4(&replica(1)) };
+            let intact = InspectionResult { has_state, ..scrubbed(&empty) };
+            let corrupt = InspectionResult { is_corrupt: true, ..scrubbed(&replica(1)) };
 
             let mut partition = LeaderlessPartition::default();
             partition.rank_replicas(vec![(empty, intact), (replica(1), corrupt)]);
@@ -382,7 +380,7 @@ mod tests {
             let report = InspectionResult {
                 has_state: state != 'l',
                 is_corrupt: state == 'c',
-                ..inspection_at_level_4(&remaining)
+                ..scrubbed(&remaining)
             };
             (remaining, report)
         };

@@ -221,7 +221,6 @@ mod tests {
         assert_eq!(later, [0, 0, 0, 1, 8]);
     }
 
-    /// A node of an older version doesn't report that its disk is full.
     #[test]
     fn a_node_whose_replicas_lag_now_and_then_keeps_its_longest_backoff() {
         let mut preferred = PreferredLeaderBalancer::default();

@@ -1,8 +1,7 @@
 //! The state that replication owns on one core.
 
 use corelog_base::{GroupId, Monotonic, NodeId};
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
-use corelog_consensus::{PeerMessage, ProducerLoad};
+use corelog_consensus::PeerMessage;
 use corelog_log::Log;
 
 use super::bucket::ReplicationThrottles;
@@ -21,8 +20,6 @@ pub(crate) struct ReplicationState {
     pub(super) windows: SendWindows,
     /// Sizes the send windows of repairs so that they don't slow down producers.
     pub(crate) yielding: RepairPacer,
-    /// The producer load that this core's replicas report to their leaders.
-    reported_load: ProducerLoad,
     preferred: PreferredLeaderBalancer,
     reassignments: ReassignmentReports,
 }
@@ -47,9 +44,6 @@ impl ReplicationState {
             self.yielding.adjust_windows(load, |node| {
                 throttle::sender_count(view, &mut self.throttles, node)
             });
-            if view.image.feature_level() >= LEVEL_OF_SAFETY_RULES {
-                self.reported_load = self.yielding.local_load();
-            }
 
             // Check each waiting read again, because producers may now wait for its replica.
             self.windows.retain_waiting(|node, group| {
@@ -77,7 +71,7 @@ impl ReplicationState {
 
     /// Adds this node's producer load to a replica's outgoing message.
     pub(crate) fn with_producer_load(&self, mut message: PeerMessage) -> PeerMessage {
-        message.set_load(self.reported_load);
+        message.set_load(self.yielding.local_load());
         message
     }
 

@@ -218,8 +218,8 @@ impl RepairPacer {
         self.windows = windows;
     }
 
-    /// Returns the higher producer load of this node and `node`. A node of an older version reports
-    /// none, and counts as idle.
+    /// Returns the higher producer load of this node and `node`. A node that has not reported
+    /// counts as idle.
     fn combined_load(&self, node: NodeId) -> ProducerLoad {
         let peer_load = self.peer_loads.get(&node).copied().unwrap_or_default();
         self.local_load.max(peer_load)

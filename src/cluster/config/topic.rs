@@ -39,8 +39,7 @@ pub(super) const NO_UNCLEAN_ELECTION: ConfigValidator = ConfigValidator::Only(
     "false",
     "a replica that lacks acknowledged records never leads by itself",
 );
-/// The topic config that lets the planner move replicas automatically. Below feature level 5, the
-/// cluster sets it to pin a topic.
+/// The topic config that lets the planner move replicas automatically.
 pub(crate) const BALANCE_ENABLE: &str = "corelog.balance.enable";
 /// The topic config that allows share groups to use the topic for dead letters.
 pub(crate) const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";

@@ -8,8 +8,12 @@ use corelog_base::{NodeId, PartitionIndex, RaftMember, TopicId};
 use super::{MetadataChange, MetadataImage};
 use crate::BrokerSettings;
 use crate::record::{
-    AdmittedNode, LEVEL_OF_MOVES, NodeRegistration, NodeState, PartitionMove, PartitionRegistration,
+    AdmittedNode, NodeRegistration, NodeState, PartitionMove, PartitionRegistration,
 };
+
+/// The feature level from which a change of the metadata group's members starts an epoch. Below it,
+/// a stored log has only the initial voters, and each replay must give them epoch 0.
+const MEMBER_EPOCHS_LEVEL_MIN: u16 = 3;
 
 impl MetadataImage {
     /// Returns the nodes on which new partitions may have replicas: all that are not leaving.
@@ -61,9 +65,9 @@ impl MetadataImage {
     }
 
     /// Starts a new epoch of the metadata group's membership. Does nothing below
-    /// [`LEVEL_OF_MOVES`], where there are only the initial voters, which have epoch 0.
+    /// [`MEMBER_EPOCHS_LEVEL_MIN`].
     fn advance_members_epoch(&mut self) {
-        if self.feature_level() >= LEVEL_OF_MOVES {
+        if self.feature_level() >= MEMBER_EPOCHS_LEVEL_MIN {
             self.reconfiguration_count += 1;
             self.members_epoch = self.reconfiguration_count;
         }

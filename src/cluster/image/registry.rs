@@ -1,6 +1,5 @@
 //! What the metadata holds for the schema registry: the nodes that run it, and a guard for its ids.
-//! Both are security entries. A loss is recorded below feature level 9 too, because the registry
-//! may write later.
+//! Both are security entries.
 //!
 //! Records carry the id of their schema, so an id must never be given twice. The topic `_schemas`
 //! knows the highest id, but it can lose records. So ids are reserved here before they are given,
@@ -20,7 +19,7 @@ use corelog_base::{NodeId, Offset, TimestampMs, TopicId};
 
 use super::{MetadataImage, TopicImage};
 use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
-use crate::record::{ConfigScope, LEVEL_OF_POLICY, MetadataRecord};
+use crate::record::{ConfigScope, MetadataRecord};
 use crate::topic_names::SCHEMAS_TOPIC;
 use crate::{Error, ErrorKind};
 
@@ -246,7 +245,7 @@ impl MetadataImage {
     }
 
     fn guard_record(&self, topic: &TopicImage, guard: SchemaIdGuard) -> Option<MetadataRecord> {
-        let applies = topic.name == SCHEMAS_TOPIC && self.feature_level() >= LEVEL_OF_POLICY;
+        let applies = topic.name == SCHEMAS_TOPIC && !self.is_forming();
         applies.then(|| MetadataRecord::Policy(guard.to_change()))
     }
 }

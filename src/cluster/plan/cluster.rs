@@ -137,29 +137,19 @@ pub fn plan_finalize_upgrade(
     Ok(vec![feature_level_record(target)])
 }
 
-/// Checks that the feature level allows nodes to join and leave, and partitions to move.
+/// Checks that nodes may join and leave, and partitions may move.
 ///
 /// # Errors
-/// `InvalidRequest`, naming the node with the older release.
+/// `InvalidRequest` while the cluster is forming.
 pub(super) fn check_moves_supported(image: &MetadataImage) -> Result<(), Error> {
-    if image.feature_level() >= LEVEL_OF_MOVES {
+    if !image.is_forming() {
         return Ok(());
     }
 
-    let is_old = |node: &&NodeRegistration| *node.supported_levels.end() < LEVEL_OF_MOVES;
-    let outdated = image.nodes().find(is_old).map(|node| node.id);
     let mut voters = image.voters().iter().map(|voter| voter.node);
-    let unregistered = voters.find(|node| image.node(*node).is_none());
-
-    let message = match (outdated, unregistered) {
-        (Some(node), _) => format!(
-            "node {node} runs an older version of corelog, which doesn't support changes of the members: \
-             start the newer version there"
-        ),
-        (None, Some(node)) => {
-            format!("node {node} has not started yet, and may run an older version")
-        }
-        (None, None) => "the last node has only just been upgraded: try again".into(),
+    let message = match voters.find(|node| image.node(*node).is_none()) {
+        Some(node) => format!("the cluster is new, and node {node} has not started yet"),
+        None => "the last node has only just started: try again".into(),
     };
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
@@ -247,27 +237,16 @@ pub fn plan_producer_ids(
     (first..next, vec![MetadataRecord::ProducerIds { next }])
 }
 
-/// Fails with `FeatureLevelTooLow` if the cluster is below this feature level. `feature` is a
-/// plural noun phrase for the message.
-pub(super) fn require_feature_level(
-    image: &MetadataImage,
-    level: u16,
-    feature: &str,
-) -> Result<(), Error> {
-    if image.feature_level() >= level {
+/// Checks that the cluster has formed. `feature` names what needs that, as a plural noun phrase.
+///
+/// # Errors
+/// `FeatureLevelTooLow` while the cluster is forming.
+pub fn check_formed(image: &MetadataImage, feature: &str) -> Result<(), Error> {
+    if !image.is_forming() {
         return Ok(());
     }
-    if image.is_forming() {
-        let message =
-            format!("the cluster is new, and has {feature} once all its nodes have started");
-        return Err(Error::new(ErrorKind::FeatureLevelTooLow, message));
-    }
 
-    let message = format!(
-        "{feature} need feature level {level}, and the cluster has feature level {}: start \
-         this version of corelog on all nodes, then run `corelog cluster upgrade finalize`",
-        image.feature_level()
-    );
+    let message = format!("the cluster is new, and has {feature} once all its nodes have started");
     Err(Error::new(ErrorKind::FeatureLevelTooLow, message))
 }
 

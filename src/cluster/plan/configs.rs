@@ -10,14 +10,10 @@ use super::pins::plan_unpin;
 use super::tier_configs::prepare_changed_tiering;
 use crate::config::{
     BALANCE_ENABLE, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition, ConfigLayers, ConfigType,
-    Contradiction, DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR, REMOTE_COPY_RATE, REMOTE_FETCH_RATE,
-    broker_definition, find_group_definition, find_topic_definition, group_definitions,
-    nearest_name,
+    Contradiction, DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR, broker_definition, find_group_definition,
+    find_topic_definition, group_definitions, nearest_name,
 };
-use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_REGISTRY,
-    LEVEL_OF_SAFETY_RULES, MetadataRecord,
-};
+use crate::record::{ConfigScope, ConfigsChanged, MetadataRecord};
 use crate::{Durability, Error, ErrorKind, MetadataImage, broker_definitions, topic_definitions};
 
 /// The topic, broker or group that a configuration belongs to.
@@ -215,7 +211,7 @@ pub(super) fn plan_config_records(
 
     check_contradictions(contradictions, &changes)?;
     for (name, value) in &changes {
-        check_value_in_context(image, &target.scope, name, value.as_deref().unwrap_or(""))?;
+        check_value_in_context(&target.scope, name, value.as_deref().unwrap_or(""))?;
     }
 
     let changed = MetadataRecord::ConfigsChanged(ConfigsChanged { scope: target.scope, changes });
@@ -244,28 +240,10 @@ pub(super) fn require_disk_durability(
     Err(Error::new(ErrorKind::InvalidConfig, message))
 }
 
-/// Checks the rules for a value that depend on its scope or on the cluster's feature level.
-fn check_value_in_context(
-    image: &MetadataImage,
-    scope: &ConfigScope,
-    name: &str,
-    value: &str,
-) -> Result<(), Error> {
-    // A node with an older release would ignore these values.
-    let level_min = match name {
-        DEAD_LETTER_TOPIC | CORDONED_LOG_DIRS => LEVEL_OF_SAFETY_RULES,
-        REGISTRY_ID_FLOOR => LEVEL_OF_REGISTRY,
-        "mirror.hold.ms" => LEVEL_OF_MIRROR_FACTS,
-        REMOTE_COPY_RATE | REMOTE_FETCH_RATE => LEVEL_OF_BUCKET_CHECKS,
-        _ => 0,
-    };
-
+/// Checks the rules for a value that its definition can't express.
+fn check_value_in_context(scope: &ConfigScope, name: &str, value: &str) -> Result<(), Error> {
     let (kind, message) = match name {
         _ if value.is_empty() => return Ok(()),
-        _ if image.feature_level() < level_min => {
-            let message = format!("needs feature level {level_min}: finalize the upgrade first");
-            (ErrorKind::InvalidConfig, message)
-        }
         DEAD_LETTER_TOPIC if value.starts_with("__") => {
             (ErrorKind::InvalidConfig, "must not start with __".into())
         }

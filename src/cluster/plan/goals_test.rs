@@ -5,8 +5,8 @@ use corelog_base::{NodeId, PartitionIndex};
 use super::world::{LARGE_DISK_BYTES, ModelCluster};
 use crate::testing::{set, spec};
 use crate::{
-    ConfigResource, LEVEL_FEATURE, MetadataRecord, NewPartitions, NodeState, Reassignment,
-    plan_add_partitions, plan_configs, plan_maintenance, plan_reassign,
+    ConfigResource, MetadataRecord, NewPartitions, NodeState, Reassignment, plan_add_partitions,
+    plan_configs, plan_maintenance, plan_reassign,
 };
 
 const MB: u64 = 1_000_000;
@@ -281,32 +281,6 @@ fn a_pin_is_no_setting_and_ends_with_the_setting() {
     configure(&mut world, &named, BALANCE, "true");
     world.run_until_idle();
     assert!(world.image.load().node_counts(NodeId(1)).replicas > 1);
-}
-
-/// Nodes of the previous release can't read the record of a pin.
-#[test]
-fn below_level_5_a_pin_is_still_a_setting() {
-    let mut world = ModelCluster::new(&[""; 2]);
-    let name = LEVEL_FEATURE.into();
-    let level = 4;
-    world.apply(&[MetadataRecord::Feature { name, level }]);
-
-    let mut named = spec("named", -1);
-    named.assignments = vec![(PartitionIndex(0), vec![NodeId(0)])];
-    world.create(&named).unwrap();
-
-    world.add_topic("moved", 1, 1, 0);
-    let moved = Reassignment {
-        topic: "moved".into(),
-        partition: PartitionIndex(0),
-        nodes: Some(vec![NodeId(0)]),
-    };
-    world.apply(&plan_reassign(&world.image, &world.observed, &moved, true).unwrap());
-
-    for topic in world.image.topics() {
-        assert!(!topic.is_pinned() && !topic.allows_balancing());
-        assert_eq!(topic.configs()[BALANCE], "false");
-    }
 }
 
 /// Returns a cluster with nodes 0 and 1 in one rack, 2 and 3 in another, and a topic with one

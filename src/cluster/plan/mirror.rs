@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use corelog_base::{CollectTree, MirrorRole, MirrorTarget, PairChange, TopicId};
 
-use super::cluster::require_feature_level;
+use super::cluster::check_formed;
 use super::configs::require_disk_durability;
 use super::pairs::{end_exclusion, plan_pair_change, restore_retention};
 use super::topics::{TopicSpec, plan_create_topic, require_topic_by_id};
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRRORS, MetadataRecord};
+use crate::record::{ConfigScope, ConfigsChanged, MetadataRecord};
 use crate::topic_names::is_internal;
 use crate::{Error, ErrorKind, MetadataImage, ObservedState, TopicImage};
 
@@ -22,8 +22,7 @@ pub enum MirrorRequest {
     /// Replaces a topic's mirror target, if its current revision is the given target's. An ordinary
     /// topic has revision 0.
     Set(TopicId, MirrorTarget),
-    /// Changes the stored patterns, exclusions or source settings of a pair of clusters. Needs
-    /// feature level 7.
+    /// Changes the stored patterns, exclusions or source settings of a pair of clusters.
     Pair(PairChange),
 }
 
@@ -34,11 +33,6 @@ impl MirrorRequest {
             Self::Create(spec, _) => Some(spec),
             Self::Set(..) | Self::Pair(_) => None,
         }
-    }
-
-    /// Returns whether this is a [`MirrorRequest::Pair`].
-    pub fn is_pair_change(&self) -> bool {
-        matches!(self, Self::Pair(_))
     }
 }
 
@@ -57,7 +51,7 @@ pub fn plan_mirror(
     request: &MirrorRequest,
     new_topic_id: TopicId,
 ) -> Result<Vec<MetadataRecord>, Error> {
-    check_mirror_level(image)?;
+    check_formed(image, "mirrored topics")?;
     match request {
         MirrorRequest::Create(spec, requested) => {
             plan_create_mirror(image, observed, spec, requested, new_topic_id)
@@ -67,14 +61,6 @@ pub fn plan_mirror(
         }
         MirrorRequest::Pair(change) => plan_pair_change(image, change),
     }
-}
-
-/// Checks that the cluster's feature level supports mirror topics.
-///
-/// # Errors
-/// `FeatureLevelTooLow` while a node may run a release without mirror roles.
-pub fn check_mirror_level(image: &MetadataImage) -> Result<(), Error> {
-    require_feature_level(image, LEVEL_OF_MIRRORS, "mirrored topics")
 }
 
 /// Returns the records that create a mirror topic, or none if it already mirrors the same source.

@@ -34,22 +34,22 @@ mod topics;
 
 pub use admission::{AdmissionRequest, MetadataReplica, plan_admit};
 pub use cluster::{
-    PRODUCER_IDS_PER_BLOCK, plan_automatic_upgrade, plan_bootstrap, plan_finalize_upgrade,
-    plan_producer_ids, plan_register_node,
+    PRODUCER_IDS_PER_BLOCK, check_formed, plan_automatic_upgrade, plan_bootstrap,
+    plan_finalize_upgrade, plan_producer_ids, plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
 pub use drain::{drains_without_space, drains_without_target};
 pub use files::{ConfigFileReport, plan_config_file_report};
 pub use membership::plan_node_state;
-pub use mirror::{MirrorRequest, check_mirror_level, plan_mirror};
+pub use mirror::{MirrorRequest, plan_mirror};
 pub use moves::{Reassignment, plan_move_completion, plan_reassign};
-pub use pairs::{PAIR_PATTERNS_BYTES_MAX, check_pair_level};
+pub use pairs::PAIR_PATTERNS_BYTES_MAX;
 pub use partitions::{NewPartitions, plan_add_partitions};
 pub use planner::{moves_held_by_pins, plan_maintenance};
-pub use policy::{check_policy_level, plan_policy};
+pub use policy::plan_policy;
 pub use recovery::{SurvivingReplica, plan_force_reconfigure};
 pub use replication::plan_replication_factor;
-pub use tier::{TierRequest, check_tier_level, plan_tier};
+pub use tier::{TierRequest, plan_tier};
 pub use topics::{
     PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TopicSpec, find_duplicates, plan_create_topic,
     plan_delete_topic,

@@ -44,8 +44,8 @@ fn cancellation_refusal(
 ///
 /// # Errors
 /// `UnknownTopic`, also where the topic has no such partition; `NoReassignmentInProgress`,
-/// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an
-/// older version.
+/// `InvalidReplicaAssignment`, `InvalidReplicationFactor`, `InvalidRequest` while the cluster is
+/// forming.
 pub fn plan_reassign(
     image: &MetadataImage,
     observed: &ObservedState,
@@ -112,7 +112,7 @@ pub fn plan_reassign(
     let is_balancing = |moving: &PartitionMove| moving.reason == MoveReason::Balance;
     let should_pin =
         request.nodes.is_some() || partition.moving.as_deref().is_some_and(is_balancing);
-    let pinned = plan_pin(image, topic).filter(|_| should_pin);
+    let pinned = plan_pin(topic).filter(|_| should_pin);
 
     Ok(record.into_iter().chain(pinned).collect())
 }

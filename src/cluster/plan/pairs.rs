@@ -8,12 +8,11 @@ use corelog_base::{
     SourceSetting, SourceSettings, TopicId, UnmirroredTopic,
 };
 
-use super::cluster::require_feature_level;
 use super::configs::{
     ConfigChange, ConfigOperation, ConfigResource, parse_topic_config, plan_config_records,
 };
 use crate::config::Configs;
-use crate::record::{ConfigScope, ConfigsChanged, LEVEL_OF_MIRROR_FACTS, MetadataRecord};
+use crate::record::{ConfigScope, ConfigsChanged, MetadataRecord};
 use crate::{Error, ErrorKind, MetadataImage, TopicImage, check_topic_name};
 
 /// The most bytes that all mirror patterns and their unmirrored topics may take, so that one
@@ -24,21 +23,12 @@ const ENTRY_OVERHEAD_BYTES: usize = 100;
 /// The most topics that can be excluded from mirroring.
 const EXCLUSIONS_MAX: usize = 50_000;
 
-/// Checks that the cluster's feature level supports stored mirror patterns and exclusions.
-///
-/// # Errors
-/// `FeatureLevelTooLow` while a node may run a release that doesn't store them.
-pub fn check_pair_level(image: &MetadataImage) -> Result<(), Error> {
-    require_feature_level(image, LEVEL_OF_MIRROR_FACTS, "the patterns and exclusions of mirrors")
-}
-
 /// Returns the records for a change of mirror patterns, exclusions or source settings, or none if
 /// it is already in effect.
 pub(super) fn plan_pair_change(
     image: &MetadataImage,
     change: &PairChange,
 ) -> Result<Vec<MetadataRecord>, Error> {
-    check_pair_level(image)?;
     let is_new = match change {
         PairChange::SetPattern(pattern, unmirrored) => {
             check_pattern_fits(image, pattern, unmirrored)?;
@@ -71,8 +61,7 @@ pub(super) fn exclude_deleted_topic(
     };
 
     let fits = image.mirror_exclusions().len() < EXCLUSIONS_MAX;
-    (fits && image.feature_level() >= LEVEL_OF_MIRROR_FACTS)
-        .then(|| MetadataRecord::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
+    fits.then(|| MetadataRecord::Pair(PairChange::Exclude(topic.name.clone(), exclusion)))
 }
 
 /// Returns the record that clears a topic's exclusion and its reports as unmirrored, when the topic

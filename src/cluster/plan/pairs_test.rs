@@ -3,8 +3,7 @@ use corelog_base::MirrorTarget;
 use super::*;
 use crate::testing::{apply, cluster, id, set, spec};
 use crate::{
-    LEVEL_FEATURE, MirrorRequest, ObservedState, decode, encode, plan_configs, plan_delete_topic,
-    plan_mirror,
+    MirrorRequest, ObservedState, decode, encode, plan_configs, plan_delete_topic, plan_mirror,
 };
 
 const KEY: &str = "retention.ms";
@@ -86,23 +85,17 @@ fn an_own_retention_lasts_until_it_is_deleted_or_the_mirror_is_promoted() {
 }
 
 #[test]
-fn a_deletion_is_recorded_from_level_7_on() {
-    for (level, expected) in [(6, None), (7, Some(MirrorExclusion::MirrorDeleted(id(9))))] {
-        let mut image = cluster(1);
-        let _ = image.apply(&MetadataRecord::Feature { name: LEVEL_FEATURE.into(), level });
-        create_mirror(&mut image);
-        assert_eq!(
-            follow(&mut image, "1").err(),
-            (level == 6).then_some(ErrorKind::FeatureLevelTooLow)
-        );
+fn a_deletion_is_recorded_until_the_topic_is_mirrored_again() {
+    let mut image = cluster(1);
+    create_mirror(&mut image);
+    follow(&mut image, "1").unwrap();
 
-        let records = plan_delete_topic(&image, id(1));
-        commit(&mut image, records).unwrap();
-        assert_eq!(image.mirror_exclusions().get("t"), expected.as_ref());
+    let records = plan_delete_topic(&image, id(1));
+    commit(&mut image, records).unwrap();
+    assert_eq!(image.mirror_exclusions().get("t"), Some(&MirrorExclusion::MirrorDeleted(id(9))));
 
-        create_mirror(&mut image);
-        assert!(image.mirror_exclusions().is_empty());
-    }
+    create_mirror(&mut image);
+    assert!(image.mirror_exclusions().is_empty());
 }
 
 #[test]

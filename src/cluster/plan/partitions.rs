@@ -84,6 +84,6 @@ pub fn plan_add_partitions(
         initial_move_reason(&request.assignments),
     );
     let added = MetadataRecord::PartitionsAdded { topic: topic.id, partitions };
-    let pinned = plan_pin(image, topic).filter(|_| !request.assignments.is_empty());
+    let pinned = plan_pin(topic).filter(|_| !request.assignments.is_empty());
     Ok([added].into_iter().chain(moves).chain(pinned).collect())
 }

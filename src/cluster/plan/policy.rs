@@ -1,7 +1,7 @@
 //! Plans changes of users, ACLs and quotas.
 
-use super::cluster::require_feature_level;
-use crate::record::{LEVEL_OF_POLICY, MetadataRecord};
+use super::cluster::check_formed;
+use crate::record::MetadataRecord;
 use crate::{Error, MetadataImage, PolicyRequest};
 
 /// Returns the records for the element with the index `part` of a request about users, ACLs or
@@ -18,20 +18,9 @@ pub fn plan_policy(
     request: &PolicyRequest,
     part: usize,
 ) -> Result<Vec<MetadataRecord>, Error> {
-    check_policy_level(image)?;
-    if let PolicyRequest::AlterQuotas { changes, .. } = request {
-        changes[part].check_level(image.feature_level())?;
-    }
+    check_formed(image, "users, ACLs and quotas")?;
     let changes = request.plan(image.policy(), part)?;
     Ok(changes.into_iter().map(MetadataRecord::Policy).collect())
-}
-
-/// Checks that the cluster's feature level supports users, ACLs and quotas.
-///
-/// # Errors
-/// `FeatureLevelTooLow` while a node may run a release without them.
-pub fn check_policy_level(image: &MetadataImage) -> Result<(), Error> {
-    require_feature_level(image, LEVEL_OF_POLICY, "users, ACLs and quotas")
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Users, ACLs and quotas from the request to the image, and through snapshots.
 
 use super::*;
-use crate::testing::{apply, cluster, voter};
+use crate::testing::{apply, cluster, forming_cluster, voter};
 use crate::{
-    Acl, AclOperation, ClusterId, ErrorKind, LEVEL_FEATURE, PatternType, Permission, QuotaChange,
-    QuotaEntity, QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange, UserCredential,
-    decode, decode_policy_request, encode, encode_policy_request,
+    Acl, AclOperation, ClusterId, ErrorKind, PatternType, Permission, QuotaChange, QuotaEntity,
+    QuotaKind, QuotaName, ResourceType, ScramMechanism, UserChange, UserCredential, decode,
+    decode_policy_request, encode, encode_policy_request,
 };
 
 /// Plans and applies a request, and returns the number of records. Checks that the request and its
@@ -71,14 +71,10 @@ fn quota(names: [&str; 2], kind: QuotaKind, value: Option<f64>) -> PolicyRequest
 }
 
 #[test]
-fn a_lower_level_is_refused_with_what_to_do() {
-    let mut image = cluster(1);
-    let name = LEVEL_FEATURE.into();
-    let level = 4;
-    let _ = image.apply(&MetadataRecord::Feature { name, level });
-    let error = plan_policy(&image, &first_user(), 0).unwrap_err();
+fn a_forming_cluster_refuses_with_the_reason() {
+    let error = plan_policy(&forming_cluster(), &first_user(), 0).unwrap_err();
     assert_eq!(error.kind, ErrorKind::FeatureLevelTooLow);
-    assert!(error.message.contains("cluster upgrade finalize"));
+    assert!(error.message.contains("once all its nodes have started"));
 }
 
 #[test]
@@ -279,7 +275,7 @@ fn all_survives_a_snapshot_and_a_recovery_and_no_secret_prints() {
 }
 
 #[test]
-fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
+fn an_address_has_its_own_rate_or_the_default() {
     let image = &mut cluster(1);
     let address = |text: &str| text.parse().unwrap();
     for (ip, rate) in [(Some(address("192.0.2.1")), 7.0), (None, 2.0)] {
@@ -287,7 +283,6 @@ fn an_address_has_its_own_rate_or_the_default_from_level_6_on() {
             entity: QuotaEntity::from_address(ip),
             values: vec![(QuotaKind::Connection, Some(rate))],
         };
-        assert_eq!(change.check_level(5).unwrap_err().kind, ErrorKind::FeatureLevelTooLow);
 
         let request = PolicyRequest::AlterQuotas { changes: vec![change], validate_only: false };
         assert_eq!(submit(image, request), Ok(1));

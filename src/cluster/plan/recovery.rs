@@ -8,8 +8,7 @@ use super::layout::{PlanOrigin, PlannedLayout, ReplicaRole};
 use super::moves::move_record;
 use crate::ObservedState;
 use crate::record::{
-    LEVEL_OF_FORCED_RECONFIGURATION, LEVEL_OF_OFFSET_JUMPS, MetadataRecord, MoveReason,
-    NodeRegistration, NodeState, OffsetFloor, PartitionMove, PartitionRegistration,
+    MetadataRecord, MoveReason, NodeState, OffsetFloor, PartitionMove, PartitionRegistration,
 };
 use crate::{Error, ErrorKind, MetadataImage};
 
@@ -20,7 +19,7 @@ pub struct SurvivingReplica {
     pub partition: PartitionIndex,
     /// The replica's node and its id before the recovery.
     pub replica: RaftMember,
-    /// The end of the replica's log, and the numbering after it. `None` below feature level 8.
+    /// The end of the replica's log, and the numbering after it. `None` keeps the offset floor.
     pub log_end: Option<(Offset, OffsetNumbering)>,
 }
 
@@ -39,24 +38,13 @@ impl SurvivingReplica {
 ///
 /// # Errors
 /// `UnknownTopic`, also if there is no such partition or replica. `InvalidRequest` if the partition
-/// has a leader and all its nodes, or a node runs an older release.
+/// has a leader and all its nodes, or the cluster is forming.
 pub fn plan_force_reconfigure(
     image: &MetadataImage,
     observed: &ObservedState,
     survivor: &SurvivingReplica,
 ) -> Result<Vec<MetadataRecord>, Error> {
     check_moves_supported(image)?;
-    let is_old =
-        |node: &&NodeRegistration| *node.supported_levels.end() < LEVEL_OF_FORCED_RECONFIGURATION;
-    let mut reachable = image.nodes().filter(|node| !observed.unreachable.contains(&node.id));
-    if let Some(node) = reachable.find(is_old) {
-        let message = format!(
-            "node {} runs an older version of corelog, which would delete the replica that is left: start the newer version \
-             there first",
-            node.id
-        );
-        return Err(Error::new(ErrorKind::InvalidRequest, message));
-    }
 
     let SurvivingReplica { topic, partition, replica, .. } = *survivor;
     let stored = image.topic(topic).and_then(|t| t.partition(partition));
@@ -112,9 +100,7 @@ fn offset_floor_record(
     let (end, numbering) = survivor.log_end?;
     let offset = image.topic(topic)?.next_offset_floor(partition, end, numbering);
 
-    if image.feature_level() < LEVEL_OF_OFFSET_JUMPS
-        || offset == image.offset_floor(topic, partition)
-    {
+    if offset == image.offset_floor(topic, partition) {
         return None;
     }
     Some(MetadataRecord::OffsetFloor(OffsetFloor { topic, partition, offset }))
@@ -247,21 +233,6 @@ mod tests {
         // The survivor is still part of the target.
         let heir = partition.forced_successor(survivor.replica.node).unwrap();
         assert!(partition.target().contains(heir));
-    }
-
-    #[test]
-    fn a_node_with_an_older_version_would_delete_what_is_left() {
-        let (mut image, survivor) = three_replicas(3);
-        let others: Vec<i32> = (0..3).filter(|node| *node != survivor.replica.node.0).collect();
-        let old =
-            crate::NodeRegistration { supported_levels: 2..=3, ..crate::testing::node(others[0]) };
-        let _ = image.apply(&MetadataRecord::Node(old));
-
-        let error = plan_force_reconfigure(&image, &lost(&others[1..]), &survivor).unwrap_err();
-        assert!(error.message.contains("older version"), "{error}");
-
-        // An older release on a lost node does no harm.
-        assert!(plan_force_reconfigure(&image, &lost(&others), &survivor).is_ok());
     }
 
     #[test]

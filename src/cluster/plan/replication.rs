@@ -19,8 +19,7 @@ const FRAGILE_FACTOR: usize = 2;
 /// where they are.
 ///
 /// # Errors
-/// `UnknownTopic`, `InvalidReplicationFactor`, `InvalidRequest` while some node runs an older
-/// version.
+/// `UnknownTopic`, `InvalidReplicationFactor`, `InvalidRequest` while the cluster is forming.
 pub fn plan_replication_factor(
     image: &MetadataImage,
     observed: &ObservedState,

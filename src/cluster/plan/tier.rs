@@ -2,8 +2,7 @@
 
 use corelog_base::BucketLocation;
 
-use super::cluster::require_feature_level;
-use crate::record::LEVEL_OF_TIERING;
+use super::cluster::check_formed;
 use crate::{Error, ErrorKind, MetadataImage, MetadataRecord, TierChange};
 
 /// A node's request to change the metadata of tiered storage, after it has examined the bucket. A
@@ -15,14 +14,6 @@ pub struct TierRequest {
     pub change: TierChange,
 }
 
-/// Checks that the cluster's feature level supports tiered storage.
-///
-/// # Errors
-/// `FeatureLevelTooLow` while a node may run a release without it.
-pub fn check_tier_level(image: &MetadataImage) -> Result<(), Error> {
-    require_feature_level(image, LEVEL_OF_TIERING, "tiered topics")
-}
-
 /// Returns the record for a request, or none if its change is already in effect.
 ///
 /// # Errors
@@ -31,7 +22,7 @@ pub fn plan_tier(
     image: &MetadataImage,
     request: &TierRequest,
 ) -> Result<Vec<MetadataRecord>, Error> {
-    check_tier_level(image)?;
+    check_formed(image, "tiered topics")?;
 
     let is_in_effect = match &request.change {
         TierChange::SetLocation(location) => image.tier_location() == Some(location),

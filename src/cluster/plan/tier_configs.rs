@@ -13,9 +13,7 @@ use crate::tiering_settings::{
     DELETION_REQUESTED, REMOTE_COPY_DISABLE, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE,
     RETENTION_BY_AGE, RETENTION_BY_SIZE, RetentionKeys, is_flag_set, numeric_value,
 };
-use crate::{
-    Durability, Error, ErrorKind, LEVEL_OF_BUCKET_CHECKS, MetadataImage, TopicImage, is_internal,
-};
+use crate::{Durability, Error, ErrorKind, MetadataImage, TopicImage, is_internal};
 
 /// Validates the tiering of a new topic, and adds the configs that it implies.
 pub(super) fn prepare_new_tiering(
@@ -68,8 +66,7 @@ pub(super) fn prepare_changed_tiering(
 ///
 /// After tiering is turned off, compaction waits until the rows are gone. So if a client removes
 /// `remote.log.delete.on.disable`, the controller stores the hidden config
-/// `corelog.tier.deletion.requested`, or below feature level 8 keeps the flag. Enabling tiering and
-/// `corelog log recover` remove both.
+/// `corelog.tier.deletion.requested`. Enabling tiering and `corelog log recover` remove both.
 fn keep_deletion_request(image: &MetadataImage, topic: &TopicImage, desired: &mut Configs) {
     let is_requested =
         image.was_ever_tiered(topic.id) && topic.settings().tiering.requests_deletion();
@@ -77,13 +74,7 @@ fn keep_deletion_request(image: &MetadataImage, topic: &TopicImage, desired: &mu
         return;
     }
 
-    // Nodes of version 0.4.0 act only on the flag itself.
-    let key = if image.feature_level() >= LEVEL_OF_BUCKET_CHECKS {
-        DELETION_REQUESTED
-    } else {
-        REMOTE_DELETE_ON_DISABLE
-    };
-    desired.insert(key.to_owned(), "true".to_owned());
+    desired.insert(DELETION_REQUESTED.to_owned(), "true".to_owned());
 }
 
 /// Stores each pinned value that a topic would lose by turning tiering off, unless the request
@@ -140,9 +131,8 @@ fn keep_inherited_policy(image: &MetadataImage, configs: &mut Configs) {
     }
 }
 
-/// Checks that the topic can be tiered. While nodes of version 0.4.0 may run, it also stores the
-/// pinned values in `configs`, because those nodes would apply the brokers' defaults.
-fn require_tierable(image: &MetadataImage, name: &str, configs: &mut Configs) -> Result<(), Error> {
+/// Checks that the topic can be tiered.
+fn require_tierable(image: &MetadataImage, name: &str, configs: &Configs) -> Result<(), Error> {
     if is_internal(name) {
         return refuse(format!(
             "topic {name} is internal, and can't have {REMOTE_STORAGE_ENABLE}=true"
@@ -155,9 +145,8 @@ fn require_tierable(image: &MetadataImage, name: &str, configs: &mut Configs) ->
         ));
     }
 
-    let values =
+    let [policy, durability] =
         PINNED_BY_TIERING.map(|key| image.layers().resource_value(configs, topic_definition(key)));
-    let [policy, durability] = &values;
     if policy.contains("compact") {
         return refuse(format!(
             "a topic with {REMOTE_STORAGE_ENABLE}=true can't be compacted, so topic {name} can't \
@@ -171,10 +160,6 @@ fn require_tierable(image: &MetadataImage, name: &str, configs: &mut Configs) ->
             "a topic with {REMOTE_STORAGE_ENABLE}=true needs durability={disk}, so topic {name} \
              can't have {durability}"
         ));
-    }
-
-    if image.feature_level() < LEVEL_OF_BUCKET_CHECKS {
-        configs.extend(PINNED_BY_TIERING.map(str::to_owned).into_iter().zip(values));
     }
     Ok(())
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use corelog_base::{BucketAddressing, MirrorRole, MirrorTarget};
 
 use super::*;
-use crate::testing::{apply, cluster, id, set, spec, voter};
+use crate::testing::{apply, cluster, forming_cluster, id, set, spec, voter};
 use crate::{
     ClusterId, ConfigChange, ConfigOperation, ConfigResource, ConfigSource, Durability,
-    LEVEL_FEATURE, LEVEL_OF_BUCKET_CHECKS, ObservedState, OwnerToken, TieringSettings, TopicSpec,
-    decode, encode, plan_configs, plan_create_topic, plan_delete_topic,
+    ObservedState, OwnerToken, TieringSettings, TopicSpec, decode, encode, plan_configs,
+    plan_create_topic, plan_delete_topic,
 };
 
 fn location(prefix: &str) -> BucketLocation {
@@ -38,15 +38,8 @@ fn change_tier(image: &mut MetadataImage, change: TierChange) {
     assert_eq!(plan_tier(image, &request), Ok(Vec::new()), "a repeat changes nothing");
 }
 
-fn cluster_at_level(level: u16) -> MetadataImage {
-    let mut image = cluster(1);
-    let name = LEVEL_FEATURE.into();
-    let _ = image.apply(&MetadataRecord::Feature { name, level });
-    image
-}
-
 fn cluster_with_bucket() -> MetadataImage {
-    let mut image = cluster_at_level(LEVEL_OF_BUCKET_CHECKS);
+    let mut image = cluster(1);
     change_tier(&mut image, TierChange::SetLocation(location("a")));
     image
 }
@@ -82,16 +75,6 @@ fn alter(image: &mut MetadataImage, text: &str) -> Result<(), Error> {
 fn alter_brokers(image: &mut MetadataImage, text: &str) {
     let records = plan_configs(image, &ConfigResource::Brokers, &parse_changes(text), false);
     commit(image, &records.unwrap());
-}
-
-#[test]
-fn a_rate_limit_is_stored_only_once_all_nodes_apply_it() {
-    let changes = parse_changes("remote.log.manager.copy.max.bytes.per.second=5");
-    let plan =
-        |level| plan_configs(&cluster_at_level(level), &ConfigResource::Brokers, &changes, false);
-
-    assert!(plan(LEVEL_OF_TIERING).is_err());
-    assert!(plan(crate::LEVEL_OF_BUCKET_CHECKS).is_ok());
 }
 
 /// Creates a topic with the first of the `steps`, which `|` separates, and alters it with each
@@ -229,11 +212,11 @@ fn a_mirror_can_follow_a_retention_below_its_local_one() {
 }
 
 #[test]
-fn a_location_needs_the_feature_level_and_the_expected_predecessor() {
+fn a_location_needs_a_formed_cluster_and_the_expected_predecessor() {
     let request =
         TierRequest { expected_location: None, change: TierChange::SetLocation(location("b")) };
     let refusal = |image| plan_tier(&image, &request).unwrap_err().kind;
-    assert_eq!(refusal(cluster_at_level(6)), ErrorKind::FeatureLevelTooLow);
+    assert_eq!(refusal(forming_cluster()), ErrorKind::FeatureLevelTooLow);
     assert_eq!(refusal(cluster_with_bucket()), ErrorKind::Conflict);
 }
 
@@ -297,23 +280,16 @@ fn a_topic_has_only_the_configs_that_a_client_has_set() {
 }
 
 #[test]
-fn the_configs_that_older_nodes_need_can_be_removed_once_the_upgrade_is_finalized() {
-    for (step, stored) in [
-        ("", "cleanup.policy durability"),
-        ("OFF DELETE cleanup.policy durability", "remote.log.delete.on.disable"),
+fn the_configs_that_version_0_4_has_stored_can_be_removed() {
+    // A client sets the values that 0.4 stored by itself.
+    for (steps, stored) in [
+        ("ON cleanup.policy=delete durability=disk", "cleanup.policy durability"),
+        ("ON | OFF DELETE", "remote.log.delete.on.disable"),
     ] {
-        let mut image = cluster_at_level(LEVEL_OF_TIERING);
-        change_tier(&mut image, TierChange::SetLocation(location("a")));
-        create(&mut image, "orders", "ON").unwrap();
-        alter(&mut image, step).unwrap();
-        alter(&mut image, stored).unwrap();
+        let mut image = run_steps(steps).unwrap();
         assert_eq!(own_configs(&image).join(" "), stored);
         let settings = image.topic_settings(id(1));
 
-        let _ = image.apply(&MetadataRecord::Feature {
-            name: LEVEL_FEATURE.into(),
-            level: LEVEL_OF_BUCKET_CHECKS,
-        });
         alter(&mut image, stored).unwrap();
         assert_eq!(own_configs(&image), [""; 0]);
         assert_eq!(image.topic_settings(id(1)), settings);

@@ -7,13 +7,12 @@ use corelog_base::{ColdSort, CollectTree, NodeId, PartitionIndex, RaftMember, To
 use super::configs::{check_contradictions, parse_topic_config};
 use super::moves::move_record;
 use super::pairs::exclude_deleted_topic;
-use super::pins::supports_pin_records;
 use super::tier_configs::prepare_new_tiering;
 use crate::ObservedState;
 use crate::config::{BALANCE_ENABLE, ConfigSource, DEAD_LETTER_ENABLE, broker_definition};
 use crate::placement::{PartitionPlacement, PartitionPlacer};
 use crate::record::{
-    LEVEL_OF_MOVES, MetadataRecord, MoveReason, PartitionMove, PartitionRegistration, TopicCreated,
+    MetadataRecord, MoveReason, PartitionMove, PartitionRegistration, TopicCreated,
 };
 use crate::topic_names::{SCHEMAS_TOPIC, TRANSACTION_STATE, check_topic_name, is_internal};
 use crate::{Error, ErrorKind, MetadataImage, TopicImage};
@@ -171,11 +170,7 @@ pub fn plan_create_topic(
 
     // Explicit assignments pin the topic, unless the request sets the balancing itself.
     let is_pinned = !spec.assignments.is_empty() && !configs.contains_key(BALANCE_ENABLE);
-    if is_pinned && !supports_pin_records(image) {
-        configs.insert(BALANCE_ENABLE.to_owned(), "false".to_owned());
-    }
-    let pin = MetadataRecord::TopicPinned { topic: id, is_pinned };
-    let pin = (is_pinned && supports_pin_records(image)).then_some(pin);
+    let pin = is_pinned.then_some(MetadataRecord::TopicPinned { topic: id, is_pinned });
 
     let (partitions, moves) =
         build_partitions(image, observed, id, 0, replicas, initial_move_reason(&spec.assignments));
@@ -229,7 +224,7 @@ pub(super) fn build_partitions(
             replicas: placement.nodes.iter().copied().map(&mut member).collect(),
             moving: None,
         };
-        if !observed.reaches_majority(&placement.nodes) && image.feature_level() >= LEVEL_OF_MOVES {
+        if !observed.reaches_majority(&placement.nodes) && !image.is_forming() {
             let moving = PartitionMove {
                 target: partition.replicas.clone(),
                 leftover_members: Vec::new(),

@@ -1,4 +1,4 @@
-//! The cluster's security policy: users, ACLs and quotas. All of it needs feature level 5.
+//! The cluster's security policy: users, ACLs and quotas.
 //!
 //! Each part has a *revision*, which increases with each change of that part and is the same on all
 //! nodes. A caller may cache what it derives from a part until the revision changes.

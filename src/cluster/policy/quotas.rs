@@ -16,8 +16,6 @@ const TOTAL_NAME_BYTES_MAX: usize = 2 << 20;
 const NAME_BYTES_MAX: usize = 2048;
 /// The estimated bytes that an entity's quotas take in a message, in addition to its names.
 const ENTITY_OVERHEAD_BYTES: usize = 160;
-/// The feature level that introduces quotas for IP addresses.
-const LEVEL_OF_IP_QUOTAS: u16 = 6;
 
 /// The rate that a quota limits, per node. The discriminants are stored on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -189,25 +187,6 @@ impl fmt::Display for QuotaEntity {
 }
 
 impl QuotaChange {
-    /// Checks that the cluster's feature level supports this change.
-    ///
-    /// # Errors
-    /// `FeatureLevelTooLow` for a quota on IP addresses, while a node may run a release without
-    /// them.
-    pub fn check_level(&self, level: u16) -> Result<(), Error> {
-        let is_ip_quota = self.entity.ip.is_some()
-            || self.values.iter().any(|(kind, _)| *kind == QuotaKind::Connection);
-        if !is_ip_quota || level >= LEVEL_OF_IP_QUOTAS {
-            return Ok(());
-        }
-
-        let message = format!(
-            "quotas for addresses need feature level {LEVEL_OF_IP_QUOTAS}: start this version of corelog on all \
-             nodes, then run `corelog cluster upgrade finalize`"
-        );
-        Err(Error::new(ErrorKind::FeatureLevelTooLow, message))
-    }
-
     /// Validates the entity and the values of the change.
     ///
     /// # Errors

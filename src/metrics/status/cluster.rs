@@ -55,7 +55,7 @@ pub struct ClusterOverview {
     /// The id of the node that built this status.
     pub answered_by: i32,
     pub cluster_id: Option<String>,
-    /// Whether the cluster's upgrade is finalized. Until it is, nodes don't exchange their metrics.
+    /// Always true. Without it, the commands of 0.6 assume that nodes don't exchange their metrics.
     pub is_upgrade_finalized: bool,
     pub partitions: u32,
     /// The number of offline partitions.

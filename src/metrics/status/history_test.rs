@@ -415,16 +415,16 @@ fn a_report_is_bounded_whatever_clients_call_themselves() {
             lag_records: n,
             ..ConsumerGroupMetrics::default()
         };
-        f.groups = (0..40).map(named).collect();
+        f.groups = (0..200).map(named).collect();
         f.topics = (0..3_000).map(|n| topic(&n.to_string(), n)).collect();
     });
 
-    let bytes = history.report().encode(&ClusterMetrics::default());
+    let bytes = history.report().encode();
     assert!(bytes.len() <= REPORT_BYTES_MAX);
 
     let metrics = MetricsReport::decode(&bytes).unwrap().figures;
     let first = (metrics.groups[0].lag_records, metrics.topics[0].size_bytes);
-    assert_eq!(first, (39, 2_999));
+    assert_eq!(first, (199, 2_999));
 }
 
 #[test]

@@ -289,7 +289,7 @@ fn lag_hint(leader: i32, principal: &str, quota: &str, seconds: u64) -> String {
             report = monitor.observe(second, metrics).1;
         }
 
-        MetricsReport::decode(&report.encode(&ClusterMetrics::default())).unwrap()
+        MetricsReport::decode(&report.encode()).unwrap()
     });
 
     let status =

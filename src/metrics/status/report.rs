@@ -3,13 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::Hint;
-use crate::interval::ClusterMetrics;
 use crate::recent::RecentMetrics;
 
-/// The maximum size of an encoded report from feature level 6 on.
-const LONG_REPORT_BYTES_MAX: usize = 4 << 20;
-/// The maximum size of an encoded report that a node below feature level 6 accepts.
-pub(super) const REPORT_BYTES_MAX: usize = 256 << 10;
+/// The maximum size of an encoded report.
+pub(super) const REPORT_BYTES_MAX: usize = 4 << 20;
 /// The lowest list length from which an oversized report starts to halve its lists.
 const INITIAL_ITEMS_MIN: usize = 1_024;
 /// The number of cores that a report keeps, however far its other lists are truncated.
@@ -17,8 +14,8 @@ const KEPT_CORES_MIN: usize = 512;
 
 /// One node's recent metrics, history and hints, as it sends them to other nodes.
 ///
-/// A report that would exceed its size limit has no lag per topic, nor has one from a node before
-/// 0.4.0. A group's whole lag is then attributed to the topic where it lags most.
+/// A report that would exceed its size limit has no lag per topic. A group's whole lag is then
+/// attributed to the topic where it lags most.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MetricsReport {
@@ -57,17 +54,14 @@ impl HistoryPoint {
 }
 
 impl MetricsReport {
-    /// Encodes the report as JSON. Truncates long lists until it is small enough for all nodes of
-    /// the cluster.
-    pub fn encode(mut self, cluster: &ClusterMetrics) -> Vec<u8> {
-        let bytes_max =
-            if cluster.supports_long_reports { LONG_REPORT_BYTES_MAX } else { REPORT_BYTES_MAX };
+    /// Encodes the report as JSON. Truncates long lists until it is small enough.
+    pub fn encode(mut self) -> Vec<u8> {
         let mut items_max =
             self.figures.topics.len().max(self.figures.groups.len()).max(INITIAL_ITEMS_MIN);
 
         loop {
             let bytes = serde_json::to_vec(&self).expect("a report has only strings as keys");
-            if bytes.len() <= bytes_max || items_max == 0 {
+            if bytes.len() <= REPORT_BYTES_MAX || items_max == 0 {
                 return bytes;
             }
 
@@ -94,7 +88,7 @@ impl MetricsReport {
 
     /// Decodes a report from JSON. Returns `None` if it is malformed or too large.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let fits = bytes.len() <= LONG_REPORT_BYTES_MAX;
+        let fits = bytes.len() <= REPORT_BYTES_MAX;
         fits.then(|| serde_json::from_slice(bytes).ok())?
     }
 }

@@ -3,10 +3,8 @@
 //! its value.
 
 use corelog_fuzz::{FrameSample, assert_each_variant, check_recorded};
-use serde_json::Value;
 
 use crate::diagnosis::Hint;
-use crate::interval::ClusterMetrics;
 use crate::mirror::{MirrorHealth, MirrorMetrics};
 use crate::recent::{
     BusiestTopic, ClientRates, ConsumerGroupMetrics, CoreUtilization, DiskSpaceMetrics,
@@ -17,10 +15,9 @@ use crate::{HistoryPoint, MetricsReport, TierHealth, TieredTopicMetrics};
 
 #[test]
 fn reports_are_as_recorded() {
-    let encode = |report: &MetricsReport| report.clone().encode(&ClusterMetrics::default());
+    let encode = |report: &MetricsReport| report.clone().encode();
     let samples = [
-        FrameSample::new("report", report(), encode, MetricsReport::decode)
-            .allow_extension(only_adds_keys),
+        FrameSample::new("report", report(), encode, MetricsReport::decode),
         FrameSample::new("report/level-6", report_of_level_6(), encode, MetricsReport::decode),
         FrameSample::new("report/level-7", report_of_level_7(), encode, MetricsReport::decode),
     ];
@@ -58,27 +55,6 @@ fn each_state_of_a_tiered_topic_has_a_sample_and_one_name() {
 
     for topic in topics {
         assert_eq!(TierHealth::from_name(topic.state.name()), topic.state);
-    }
-}
-
-/// Returns whether today's JSON only adds keys to the released JSON. Earlier releases ignore
-/// unknown keys.
-fn only_adds_keys(released: &[u8], today: &[u8]) -> bool {
-    let [released, today] = [released, today].map(|json| serde_json::from_slice(json).unwrap());
-    is_json_subset(&released, &today)
-}
-
-/// Returns whether `superset` equals `subset`, apart from additional keys at any depth.
-fn is_json_subset(subset: &Value, superset: &Value) -> bool {
-    match (subset, superset) {
-        (Value::Object(subset), Value::Object(superset)) => subset.iter().all(|(key, subset)| {
-            superset.get(key).is_some_and(|superset| is_json_subset(subset, superset))
-        }),
-        (Value::Array(subset), Value::Array(superset)) => {
-            subset.len() == superset.len()
-                && subset.iter().zip(superset).all(|(a, b)| is_json_subset(a, b))
-        }
-        _ => subset == superset,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use corelog_base::NodeId;
 use corelog_broker::sample::{self, ClusterSample, ElectionReason};
-use corelog_cluster::{LEVEL_OF_LONG_REPORTS, MoveReason};
+use corelog_cluster::MoveReason;
 use corelog_metrics::{ClusterMetrics, DegradedPartitionCounts, NamedCount, PeerMetrics};
 
 use super::sampling::IntervalSample;
@@ -64,7 +64,6 @@ pub(super) fn cluster_metrics(cluster: &ClusterSample, cores: &[IntervalSample])
         degraded: total,
         elections: elections.into(),
         moving: moving.into(),
-        supports_long_reports: image.feature_level() >= LEVEL_OF_LONG_REPORTS,
     }
 }
 

@@ -151,10 +151,8 @@ fn the_largest_are_named_and_nothing_of_the_rest_is_lost() {
     assert_eq!(clients.iter().map(|c| c.requests).sum::<u64>(), u64::from(MANY));
     assert_eq!(metrics.hot_partitions[0].topic, "t9999");
 
-    let mut cluster = metrics.cluster.clone();
-    cluster.supports_long_reports = true;
     let (_, report, _) = NodeMonitor::new(NODE.0).observe(1, metrics);
-    let decoded = MetricsReport::decode(&report.encode(&cluster)).unwrap().figures;
+    let decoded = MetricsReport::decode(&report.encode()).unwrap().figures;
     assert_eq!(decoded.groups.len(), MANY as usize);
     assert_eq!(decoded.topics.iter().map(|t| t.size_bytes).sum::<u64>(), total);
 }

@@ -20,7 +20,7 @@ pub struct LostRange {
     pub error: Error,
 }
 
-/// A partition's losses and leftovers in the bucket. There are none below feature level 8.
+/// A partition's losses and leftovers in the bucket.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct BucketDiscrepancies {
     /// The losses that no operator has given up, by ascending offset.
@@ -75,7 +75,7 @@ impl BucketDiscrepancies {
         self.patches = self.patches.iter().filter_map(|patch| patch.cut_at(end)).collect();
     }
 
-    /// Writes nothing if there are no discrepancies, so that version 0.4.0 reads the state.
+    /// Writes nothing if there are no discrepancies.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         if *self == Self::default() {
             return;

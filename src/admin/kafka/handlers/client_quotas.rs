@@ -81,10 +81,9 @@ pub(in super::super) async fn alter(call: &KafkaCall) -> Result<Reply, Malformed
 
     let outcomes = match check_part_count(count) {
         Ok(()) => {
-            let mut parts = reject_duplicate_entities(
+            let parts = reject_duplicate_entities(
                 request.entries.iter().map(|entry| parse_quota_change(&entry)).collect(),
             );
-            reject_above_feature_level(call, &mut parts).await;
             let request = |changes| PolicyRequest::AlterQuotas { changes, validate_only };
             Ok(submit_policy_changes(call, parts, request).await)
         }
@@ -144,24 +143,6 @@ fn canonical_entity_name(entity_type: &str, name: Option<&str>) -> QuotaName {
         name.filter(|_| entity_type == QuotaEntity::IP).and_then(|name| name.parse().ok());
     let address = address.and_then(|address| QuotaEntity::from_address(Some(address)).ip);
     address.unwrap_or_else(|| name.into())
-}
-
-/// Replaces with an error each change that needs a higher feature level than the cluster has. This
-/// node must check, because the controller may run a version that can't decode the change.
-async fn reject_above_feature_level(call: &KafkaCall, parts: &mut [Result<QuotaChange, ApiError>]) {
-    let broker = &call.context.broker;
-    let check =
-        |change: &QuotaChange| change.check_level(broker.image(|image| image.feature_level()));
-    if parts.iter().flatten().any(|change| check(change).is_err()) {
-        // The upgrade may just have been finalized through another node.
-        broker.catch_up_metadata().await;
-    }
-
-    for part in parts {
-        if let Ok(Err(error)) = part.as_ref().map(check) {
-            *part = Err(to_api_error(error));
-        }
-    }
 }
 
 /// Builds an entity's entry in a DescribeClientQuotas response.

@@ -2,9 +2,7 @@
 
 use corelog_base::NodeId;
 use corelog_broker::{HealthVerdict, OutOfSyncReplica, StopVerdict};
-use corelog_cluster::{
-    AclOperation, LEVEL_OF_SAFETY_RULES, MetadataImage, NodeState, ResourceType,
-};
+use corelog_cluster::{AclOperation, MetadataImage, NodeState, ResourceType};
 use corelog_front::kafka::handlers::authorized_operations;
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
 use corelog_front::{Reply, RequiredAcls};
@@ -171,22 +169,14 @@ fn may_describe_topic(call: &KafkaCall, image: &MetadataImage, topic: &str) -> b
     )
 }
 
-/// Checks whether `node` can be stopped safely.
-///
-/// Returns `None` if there is no such node, or if any node runs a version that can't report its
-/// state. The client then decides from the metadata, so that a rolling upgrade can continue.
+/// Checks whether `node` can be stopped safely. Returns `None` if there is no such node.
 async fn check_may_stop(call: &KafkaCall, node: NodeId) -> Option<StopVerdict> {
     let broker = &call.context.broker;
-    let can_check = broker.image(|image| {
-        image.node(node).is_some()
-            && image.nodes().all(|member| *member.supported_levels.end() >= LEVEL_OF_SAFETY_RULES)
-    });
-
-    if can_check {
-        Some(broker.may_stop(node, &|image, topic| may_describe_topic(call, image, topic)).await)
-    } else {
-        None
+    if broker.image(|image| image.node(node).is_none()) {
+        return None;
     }
+
+    Some(broker.may_stop(node, &|image, topic| may_describe_topic(call, image, topic)).await)
 }
 
 /// Converts a summary of health findings for the response.

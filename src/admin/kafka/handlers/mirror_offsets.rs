@@ -2,7 +2,7 @@
 //! writes to the coordinator.
 
 use corelog_base::{Offset, TypedRequest};
-use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, ResourceType};
+use corelog_cluster::ResourceType;
 use corelog_coordinator::group_requests;
 use corelog_coordinator::groups::{
     GroupRequest, MirrorGroupView, MirrorWrite, NoteChange, OffsetChange,
@@ -52,18 +52,13 @@ async fn read_or_write(
     }
 }
 
-/// Sends a request of the mirror to the group's coordinator, if the feature level allows it.
+/// Sends a request of the mirror to the group's coordinator, once the topic names are confirmed.
 async fn send_to_coordinator<R: TypedRequest<GroupRequest>>(
     call: &KafkaCall,
     group: &str,
     request: R,
 ) -> Result<R::Reply, ErrorCode> {
-    let broker = &call.context.broker;
-    if broker.image(|image| image.feature_level()) < LEVEL_OF_MIRROR_FACTS {
-        return Err(ErrorCode::UNSUPPORTED_VERSION);
-    }
-
-    confirm_topic_names(broker).await?;
+    confirm_topic_names(&call.context.broker).await?;
     send_group_request(call, group, request).await
 }
 

@@ -3,9 +3,7 @@
 use corelog_base::{MirrorExclusion, PairChange, PairPattern, SourceSettings, UnmirroredTopic};
 use corelog_broker::{Error, admin_requests};
 use corelog_cluster::AclOperation::{Alter, AlterConfigs, ClusterAction, Describe};
-use corelog_cluster::{
-    LEVEL_OF_MIRROR_FACTS, MirrorRequest, PAIR_PATTERNS_BYTES_MAX, ResourceType,
-};
+use corelog_cluster::{MirrorRequest, PAIR_PATTERNS_BYTES_MAX, ResourceType};
 use corelog_front::kafka::handlers::admin::{admin_timeout, change_metadata};
 use corelog_front::kafka::handlers::parts::{collect_valid, merge_outcomes};
 use corelog_front::kafka::{ApiError, KafkaCall, MalformedRequest};
@@ -47,8 +45,7 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     let topics = Vec::from_iter(request.topics.iter().map(|name| describe_topic(call, name)));
 
     let reply = call.reply(&MirrorPairResponse {
-        stores_facts: call.context.broker.image(|image| image.feature_level())
-            >= LEVEL_OF_MIRROR_FACTS,
+        stores_facts: true,
         changes: changed.iter().map(change_result).collect(),
         patterns: (patterns.iter().flatten())
             .map(|(pattern, unmirrored)| PairPatternData::from_pattern(pattern, unmirrored))

@@ -3,9 +3,8 @@
 //! An audit repairs what it can. It stores lost index objects again, and has records that are still
 //! local uploaded again. The other losses go into the tier state.
 //!
-//! From feature level 8 on, the state holds the oldest 64 losses. Below that level, only the leader
-//! has the losses, and the next leader must find them again. While there is a loss, an audit runs
-//! every 10 minutes. A corrupt block must pass its checksum before its loss is withdrawn.
+//! The state holds the oldest 64 losses. While there is a loss, an audit runs every 10 minutes. A
+//! corrupt block must pass its checksum before its loss is withdrawn.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use corelog_base::{GroupId, Offset};
-use corelog_cluster::LEVEL_OF_BUCKET_CHECKS;
 use corelog_log::{ReadPlan, UploadReader};
 use corelog_record::BatchHeader;
 use corelog_tier::{
@@ -30,11 +29,6 @@ pub(super) async fn plan_patches(
 ) -> Result<(BucketView, PatchPlan), TierCommandError> {
     // With stale metadata, this node might look for the objects in a bucket that was given up.
     Box::pin(wait_for_permit(core)).await?;
-    if core.view(|view| view.image.feature_level()) < LEVEL_OF_BUCKET_CHECKS {
-        return Err(TierCommandError::Refused(format!(
-            "this needs feature level {LEVEL_OF_BUCKET_CHECKS}: see 'corelog cluster upgrade'"
-        )));
-    }
 
     let (view, bucket) = view_with_bucket(core, group)?;
     let local = read_local_start(core, group, view.local_start).await?;

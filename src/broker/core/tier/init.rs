@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use corelog_base::BucketLocation;
-use corelog_cluster::{LEVEL_OF_BUCKET_CHECKS, OwnerToken, TierChange, check_tier_level};
+use corelog_cluster::{OwnerToken, TierChange, check_formed};
 use corelog_tier::{
     ListDepth, ListRequest, OWNER_DIRECTORY, PROBE_KEY, owner_key, parse_owner_key,
 };
@@ -19,16 +19,7 @@ use crate::{Error, TierCommandError};
 /// Makes `location` the cluster's: see [`crate::Tiering::init`].
 pub(super) async fn init_location(core: &Rc<Core>, location: BucketLocation) -> PrefixResult<()> {
     wait_for_permit(core).await?;
-    core.view(|view| check_tier_level(view.image)).map_err(Error::Cluster)?;
-
-    // A node of 0.4.0 would sign such a name wrongly.
-    if location.bucket.contains(':')
-        && core.view(|view| view.image.feature_level()) < LEVEL_OF_BUCKET_CHECKS
-    {
-        return Err(TierCommandError::Refused(format!(
-            "a tenant's bucket needs feature level {LEVEL_OF_BUCKET_CHECKS}: finalize the upgrade first"
-        )));
-    }
+    core.view(|view| check_formed(view.image, "tiered topics")).map_err(Error::Cluster)?;
 
     let prefix = ClusterPrefix::candidate(core, location);
     prefix.require_writable()?;

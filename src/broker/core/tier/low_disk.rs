@@ -14,9 +14,8 @@ use corelog_cluster::core_of;
 use corelog_tier::{DropEnds, DropRequests, LowDiskRequest, Ownership, PrefixUse, SpaceReport};
 
 use crate::core::core::Core;
-use crate::core::peers::cluster_supports_call;
 use crate::core::transport::FramePriority;
-use crate::remote::{Call, Frame};
+use crate::remote::Frame;
 use crate::step::shard_requests;
 use crate::view::View;
 
@@ -67,7 +66,7 @@ pub(super) async fn run(core: Rc<Core>) {
         for ((node, core_id), ends) in core.view(|view| by_recipient(&requests, view)) {
             if node == core.node {
                 call_core(&core, core_id, LowDiskRequest::Drop(ends)).await;
-            } else if cluster_supports_call(&core, Call::RequestEarlyDrop) {
+            } else {
                 let frame = Frame::EarlyDrop(ends).encode();
                 core.peers.send(node, core_id, FramePriority::Urgent, frame);
             }

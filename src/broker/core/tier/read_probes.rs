@@ -20,8 +20,7 @@ use super::leader_polls::with_leader;
 use super::owner::has_failed_check;
 use crate::core::core::Core;
 use crate::core::health::call_all;
-use crate::core::peers::cluster_supports_call;
-use crate::remote::{Call, PeerRequest, PeerResponse};
+use crate::remote::{PeerRequest, PeerResponse};
 use crate::step::message::{METADATA_CORE, ReplyTo, ShardReply};
 use crate::view::View;
 
@@ -171,10 +170,6 @@ async fn probe(core: &Rc<Core>, group: GroupId) {
 
 /// Returns a node that could take over the partition, and can read the object with this key.
 async fn find_other_reader(core: &Core, group: GroupId, key: &str) -> Option<NodeId> {
-    if !cluster_supports_call(core, Call::ProbeObject) {
-        return None;
-    }
-
     let targets = core.view(|view| {
         let key = view.replicas.get(&group)?.assignment.key;
         let partition = view.image.topic(key.topic)?.partition(key.partition)?;

@@ -18,7 +18,6 @@
 use std::time::Duration;
 
 use corelog_base::{LogIndex, LogStartEntry, Offset, TimestampMs};
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_consensus::ConsensusInput;
 use corelog_log::RetentionTimes;
 
@@ -224,8 +223,7 @@ impl Replica {
     /// `permitted`. A leader proposes its bound to the followers, and a follower stays below that
     /// bound.
     fn sync_compaction_bound(&self, permitted: Offset, cx: &mut ReplicaContext<'_>) -> Offset {
-        // Below this feature level, the leader may run a version that writes no bound.
-        if self.assignment.is_sole_replica() || cx.image.feature_level() < LEVEL_OF_SAFETY_RULES {
+        if self.assignment.is_sole_replica() {
             return permitted;
         }
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_base::{Monotonic, NodeId};
-use corelog_cluster::{LEVEL_FEATURE, MetadataRecord};
 
 use super::*;
 use crate::replica::testing::{NOW, ReplicaHarness, batch};
@@ -73,34 +72,26 @@ fn compaction_stays_below_what_was_committed_before_the_quorum_read() {
 }
 
 #[test]
-fn a_follower_compacts_up_to_the_bound_in_its_log_once_all_leaders_name_one() {
-    for (level, bound) in [(LEVEL_OF_SAFETY_RULES - 1, 6), (LEVEL_OF_SAFETY_RULES, 3)] {
-        let mut harness = leader(3);
-        let name = LEVEL_FEATURE.to_owned();
-        let _ = harness.image.apply(&MetadataRecord::Feature { name, level });
-        harness.replica.assignment.settings.cleanup.compact = true;
+fn a_follower_compacts_up_to_the_bound_in_its_log() {
+    let mut harness = leader(3);
+    harness.replica.assignment.settings.cleanup.compact = true;
 
-        let as_leader = make_plan(&mut harness);
-        // The second round finds that the first one has compacted something.
-        delete(&mut harness, as_leader);
-        delete(&mut harness, as_leader);
-        write(&mut harness, 3..6);
+    let as_leader = make_plan(&mut harness);
+    // The second round finds that the first one has compacted something.
+    delete(&mut harness, as_leader);
+    delete(&mut harness, as_leader);
+    write(&mut harness, 3..6);
 
-        harness.elect(NodeId(2));
-        let as_follower = make_plan(&mut harness);
-        delete(&mut harness, as_follower);
-        assert_eq!(harness.env.compacted.take(), Some(Offset(bound)));
-        assert_eq!(harness.replica.partition().topic_start(), Offset(0));
-    }
+    harness.elect(NodeId(2));
+    let as_follower = make_plan(&mut harness);
+    delete(&mut harness, as_follower);
+    assert_eq!(harness.env.compacted.take(), Some(Offset(3)));
+    assert_eq!(harness.replica.partition().topic_start(), Offset(0));
 }
 
 /// Returns the leader of a compacted partition with one record, whose followers obey its bound.
 fn compacting_leader() -> ReplicaHarness {
     let mut harness = leader(1);
-    let _ = harness.image.apply(&MetadataRecord::Feature {
-        name: LEVEL_FEATURE.to_owned(),
-        level: LEVEL_OF_SAFETY_RULES,
-    });
     harness.replica.assignment.settings.cleanup.compact = true;
     harness
 }

@@ -15,7 +15,6 @@ use corelog_base::{
     LastCaughtUp, MirrorProgress, MirrorReport, MirrorRole, MirroringState, Monotonic, Offset,
     TimestampMs,
 };
-use corelog_cluster::{LEVEL_OF_MIRROR_FACTS, LEVEL_OF_SKIPPED_OFFSETS};
 use corelog_log::DiskFill;
 use corelog_partition::{CaughtUpTime, ControlSections, MirrorFacts, Partition};
 
@@ -139,13 +138,6 @@ impl MirrorFactsTracker {
 }
 
 impl Replica {
-    /// Returns whether all nodes can decode mirror facts. Facts in the log prove that too, because
-    /// the local metadata may be older than the log.
-    pub(super) fn can_store_facts(&self, cx: &ReplicaContext<'_>) -> bool {
-        cx.image.feature_level() >= LEVEL_OF_MIRROR_FACTS
-            || *self.partition.mirror_facts() != MirrorFacts::default()
-    }
-
     /// Returns the tracker of mirror facts, if the replica is a ready leader and has created one.
     pub(super) fn facts_tracker(&self) -> Option<&MirrorFactsTracker> {
         if !self.partition.is_ready() {
@@ -195,10 +187,6 @@ impl Replica {
         progress: Option<MirrorProgress>,
         cx: &mut ReplicaContext<'_>,
     ) {
-        if !self.can_store_facts(cx) {
-            return;
-        }
-
         let now = cx.env.now();
         if self.partition.role().role == MirrorRole::Mirror {
             let caught_up_ago = reported_caught_up_age(&self.partition, report, progress);
@@ -218,9 +206,7 @@ impl Replica {
             if let Some(progress) = progress {
                 tracker.record_source_progress(progress, now);
             }
-            if let Some(report) = report
-                && cx.image.feature_level() >= LEVEL_OF_SKIPPED_OFFSETS
-            {
+            if let Some(report) = report {
                 let skipped = &mut tracker.latest.skipped_offsets;
                 *skipped = report.skipped_offsets.max(*skipped);
             }

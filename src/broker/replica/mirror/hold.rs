@@ -133,7 +133,7 @@ impl Replica {
     ) {
         let generation = self.partition.role().generation;
         // Generation 0 means that the partition has never had a mirror role.
-        if generation == 0 || !self.can_store_facts(cx) {
+        if generation == 0 {
             return;
         }
         let target = self.mirror_target(cx.image);
@@ -243,7 +243,7 @@ impl Replica {
         if !self.is_mirrored_in_reverse(cx.image) || role.role == MirrorRole::Mirror {
             return None;
         }
-        if !self.can_store_facts(cx) || hold_time(cx).is_zero() {
+        if hold_time(cx).is_zero() {
             return None;
         }
 

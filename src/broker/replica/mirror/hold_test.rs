@@ -4,7 +4,7 @@ use corelog_base::{
     LastCaughtUp, MirrorPartitionStatus, MirrorProgress, MirrorReport, MirrorTarget,
     MirroringState, NodeId, TopicId,
 };
-use corelog_cluster::{LEVEL_FEATURE, MetadataRecord, TopicCreated};
+use corelog_cluster::{MetadataRecord, TopicCreated};
 use corelog_partition::{AppendOrigin, Partition, ProducerStates};
 use corelog_record::{BatchHeader, filler_batch};
 use corelog_tier::TierState;
@@ -25,11 +25,8 @@ const SOURCE: TopicId = TopicId([9; 16]);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Returns the leader of a mirror without records.
-fn empty_mirror(feature_level: u16) -> ReplicaHarness {
+fn empty_mirror() -> ReplicaHarness {
     let mut harness = ReplicaHarness::new(3);
-    let _ = harness
-        .image
-        .apply(&MetadataRecord::Feature { name: LEVEL_FEATURE.into(), level: feature_level });
     let _ = harness.image.apply(&MetadataRecord::TopicCreated(TopicCreated {
         id: harness.replica.assignment.key.topic,
         name: "t".into(),
@@ -44,8 +41,8 @@ fn empty_mirror(feature_level: u16) -> ReplicaHarness {
 }
 
 /// Returns the leader of a mirror with ten records.
-fn mirror(feature_level: u16) -> ReplicaHarness {
-    let mut harness = empty_mirror(feature_level);
+fn mirror() -> ReplicaHarness {
+    let mut harness = empty_mirror();
 
     for offset in 0..10 {
         let mut append = batch(0, 5, offset);
@@ -59,8 +56,8 @@ fn mirror(feature_level: u16) -> ReplicaHarness {
 }
 
 /// Returns a mirror of ten records that was promoted with reverse mirroring, and then got ten more.
-fn promoted(feature_level: u16) -> ReplicaHarness {
-    let mut harness = mirror(feature_level);
+fn promoted() -> ReplicaHarness {
+    let mut harness = mirror();
     set_target(&mut harness, MirrorRole::Writable, 2, true);
     for sequence in 0..10 {
         harness.append(batch(0, 6, sequence));
@@ -198,7 +195,7 @@ fn fetched_start(harness: &ReplicaHarness, source: FetchSource, offset: i64) -> 
 
 #[test]
 fn a_mirror_keeps_what_its_source_has_and_still_compacts() {
-    let mut harness = mirror(7);
+    let mut harness = mirror();
     harness.replica.assignment.settings.cleanup.compact = true;
     harness.env.retention.set(Some(Offset(8)));
 
@@ -218,7 +215,7 @@ fn a_promoted_log_keeps_its_mirrored_records_like_one_segment() {
     for (wanted, segment_bytes, time, expected) in
         [(8, 99, HOUR, 0), (10, 99, HOUR, 10), (8, 7, HOUR, 8), (8, 99, 24 * HOUR, 8)]
     {
-        let mut harness = mirror(7);
+        let mut harness = mirror();
         set_target(&mut harness, MirrorRole::Writable, 2, false);
         harness.replica.assignment.settings.segment_bytes = segment_bytes;
         harness.env.retention.set(Some(Offset(wanted)));
@@ -230,7 +227,7 @@ fn a_promoted_log_keeps_its_mirrored_records_like_one_segment() {
 
 #[test]
 fn retention_and_compaction_wait_for_reverse_mirroring_until_it_is_ended() {
-    let mut harness = promoted(7);
+    let mut harness = promoted();
     harness.replica.assignment.settings.cleanup.compact = true;
     harness.env.retention.set(Some(Offset(18)));
     assert_eq!(log_start_now(&mut harness), 10);
@@ -254,7 +251,7 @@ fn retention_and_compaction_wait_for_reverse_mirroring_until_it_is_ended() {
 
 #[test]
 fn followers_compact_held_records_only_once_the_release_is_reported() {
-    let mut harness = promoted(7);
+    let mut harness = promoted();
     harness.replica.assignment.settings.cleanup.compact = true;
     harness.env.closed_end = Some(Offset(18));
     harness.env.used_disk_percent.set(99);
@@ -270,7 +267,7 @@ fn followers_compact_held_records_only_once_the_release_is_reported() {
 
 #[test]
 fn deleted_records_stay_only_for_reverse_mirroring() {
-    let mut harness = promoted(7);
+    let mut harness = promoted();
     delete_records(&mut harness, 15);
     restart(&mut harness, 20);
     assert_eq!(log_start_now(&mut harness), 10);
@@ -292,7 +289,7 @@ fn deleted_records_stay_only_for_reverse_mirroring() {
 
 #[test]
 fn a_hold_ends_after_a_day_without_progress_under_any_leader() {
-    for (mut harness, held, end) in [(mirror(7), 0, 10), (promoted(7), 10, 20)] {
+    for (mut harness, held, end) in [(mirror(), 0, 10), (promoted(), 10, 20)] {
         harness.env.retention.set(Some(Offset(end)));
         assert_eq!(current_hold_state(&mut harness), HoldState::Holding);
         assert_eq!(log_start_after(&mut harness, 13 * HOUR), held);
@@ -307,7 +304,7 @@ fn a_hold_ends_after_a_day_without_progress_under_any_leader() {
 
 #[test]
 fn a_hold_ends_when_the_disk_is_short_and_that_stays_known() {
-    let mut harness = promoted(7);
+    let mut harness = promoted();
     delete_records(&mut harness, 15);
 
     harness.env.used_disk_percent.set(78);
@@ -328,7 +325,7 @@ fn a_hold_ends_when_the_disk_is_short_and_that_stays_known() {
 
 #[test]
 fn the_caught_up_time_belongs_to_the_log() {
-    let mut harness = mirror(7);
+    let mut harness = mirror();
     log_start_after(&mut harness, 4 * HOUR);
     report_source(&mut harness, source_log(0, 11));
     assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Ago(4 * HOUR));
@@ -339,15 +336,15 @@ fn the_caught_up_time_belongs_to_the_log() {
     restart(&mut harness, 9);
     assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Never);
 
-    let mut harness = promoted(7);
+    let mut harness = promoted();
     set_target(&mut harness, MirrorRole::Mirror, 4, false);
     assert_eq!(status(&harness).last_caught_up, LastCaughtUp::Never);
 }
 
 #[test]
 fn an_idle_day_costs_eight_entries_at_a_mirror_and_none_in_reverse() {
-    let mut forward = mirror(7);
-    let mut reverse = promoted(7);
+    let mut forward = mirror();
+    let mut reverse = promoted();
     report_reverse_end(&mut reverse, MirroringState::Running, 20);
     let before = [forward.replica.applied_index.0, reverse.replica.applied_index.0];
 
@@ -366,19 +363,8 @@ fn an_idle_day_costs_eight_entries_at_a_mirror_and_none_in_reverse() {
 }
 
 #[test]
-fn below_level_7_nothing_is_stored_or_held() {
-    let mut harness = promoted(6);
-    report_reverse_end(&mut harness, MirroringState::Running, 12);
-    delete_records(&mut harness, 15);
-    assert_eq!(log_start_after(&mut harness, HOUR), 15);
-    let checkpoint = harness.replica.partition.producers().checkpoint();
-    // The role's section of 34 bytes is the last.
-    assert!(checkpoint[checkpoint.len() - 34..].starts_with(&[1, 29, 0, 0, 0]));
-}
-
-#[test]
 fn a_caught_up_time_from_a_clock_that_was_ahead_is_ignored_and_replaced() {
-    let mut harness = mirror(7);
+    let mut harness = mirror();
     harness.env.elapsed.set(720 * HOUR);
     report_source(&mut harness, source_log(0, 10));
 
@@ -394,7 +380,7 @@ fn a_caught_up_time_from_a_clock_that_was_ahead_is_ignored_and_replaced() {
 
 #[test]
 fn a_trim_gives_up_corrupt_records_that_have_not_gone_back() {
-    let mut harness = promoted(7);
+    let mut harness = promoted();
     harness.replica.maintenance.report_corruption("t-0", &(Offset(12)..Offset(14)));
 
     delete_records(&mut harness, 12);
@@ -406,7 +392,7 @@ fn a_trim_gives_up_corrupt_records_that_have_not_gone_back() {
 
 #[test]
 fn a_former_primary_deletes_nothing_before_its_source_is_reported() {
-    let mut fixture = promoted(7);
+    let mut fixture = promoted();
     set_target(&mut fixture, MirrorRole::Fenced, 3, true);
     set_target(&mut fixture, MirrorRole::Mirror, 4, false);
     fixture.env.retention.set(Some(Offset(15)));
@@ -424,7 +410,7 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
     ];
 
     for delete in deletions {
-        let mut harness = mirror(corelog_cluster::LEVEL_OF_TIERING);
+        let mut harness = mirror();
         harness.step(|replica, cx| replica.propose_tier_state(state_with(0..5), cx));
         set_target(&mut harness, MirrorRole::Writable, 2, true);
         assert_eq!(harness.replica.partition.tier_state(), Some(&state_with(0..5)));
@@ -449,7 +435,7 @@ fn reverse_mirroring_holds_uploaded_records_even_on_a_full_disk() {
 
 #[test]
 fn trimming_an_empty_mirrors_first_fillers_keeps_the_objects_of_a_lost_state() {
-    let mut harness = empty_mirror(corelog_cluster::LEVEL_OF_TIERING);
+    let mut harness = empty_mirror();
     harness.step(|replica, cx| replica.propose_tier_state(TierState::new(Offset(0)), cx));
 
     // Only offset 20 has a record.

@@ -37,11 +37,11 @@ impl Replica {
 
         if let Some(next_role) = self.partition.propose_role(target) {
             let facts = self.latest_mirror_facts().for_role(&next_role, cx.env.wall());
-            let mut sections =
-                ControlSections { role: Some(next_role), ..ControlSections::default() };
-            if self.can_store_facts(cx) {
-                sections.facts = Some(facts);
-            }
+            let sections = ControlSections {
+                role: Some(next_role),
+                facts: Some(facts),
+                ..ControlSections::default()
+            };
             self.propose_control(&sections, cx);
         } else if self.partition.role().role == MirrorRole::Promoting {
             let open_transactions = self.partition.producers().with_open_transaction().collect();

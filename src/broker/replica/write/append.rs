@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use corelog_base::{EntryKind, LogIndex, MirrorRole, Offset, ProducerId, TimestampMs};
-use corelog_cluster::LEVEL_OF_SAFETY_RULES;
 use corelog_coordinator::CoordinatorKind;
 use corelog_log::{DiskFill, ErrorKind};
 use corelog_partition::{AppendOrigin, BatchAdmission, BatchRefusal, CommitWaiters};
@@ -20,13 +19,6 @@ use crate::replica::{Replica, ReplicaContext, ReplicaEvent};
 use crate::step::job::{Job, SyncProducerIdsJob};
 use crate::step::open_requests::RequestItemId;
 use crate::{Error, MirrorRefusal, Result};
-
-/// The size of the largest batch that is replicated while a node may still run version 0.1.
-///
-/// A batch travels between nodes in one frame, and version 0.1 accepts frames of 64 MiB at most. A
-/// larger batch would never arrive, and would block all batches after it. Later versions accept any
-/// size, so only the journal limits a batch.
-const LEGACY_REPLICATED_BATCH_BYTES_MAX: u64 = 63 << 20;
 
 /// A request to append one record batch to a partition.
 pub(crate) struct BatchAppend {
@@ -374,14 +366,6 @@ impl Replica {
         };
         if needs_min_isr && !self.has_min_isr(lag_max, cx) {
             return Err(Error::NotEnoughReplicas);
-        }
-
-        // Below this feature level, a follower may run version 0.1.
-        if bytes > LEGACY_REPLICATED_BATCH_BYTES_MAX
-            && cx.image.feature_level() < LEVEL_OF_SAFETY_RULES
-            && !self.assignment.is_sole_replica()
-        {
-            return Err(Error::TooLarge);
         }
 
         match cx.env.admit(self.log_key, bytes) {

@@ -1,7 +1,7 @@
 //! ApiVersions: the APIs and features that this broker supports.
 
 use corelog_base::NodeId;
-use corelog_cluster::{ClusterId, LEVEL_FEATURE, LEVEL_OF_SAFETY_RULES, SUPPORTED_FEATURE_LEVELS};
+use corelog_cluster::{ClusterId, LEVEL_FEATURE, SUPPORTED_FEATURE_LEVELS};
 use corelog_wire::kafka::{
     ApiVersionsRequest, ApiVersionsResponse, ErrorCode, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -125,10 +125,7 @@ fn features_at_level(level: u16) -> [FeatureLevels; 5] {
         // At 1 consumers may use the protocol of KIP-848.
         fully_enabled("group.version", 1),
         // At 1 there are share groups (KIP-932), and at 2 they have dead-letter topics (KIP-1191).
-        FeatureLevels {
-            finalized: if level >= LEVEL_OF_SAFETY_RULES { 2 } else { 1 },
-            ..fully_enabled("share.version", 2)
-        },
+        fully_enabled("share.version", 2),
     ]
 }
 

@@ -48,11 +48,9 @@ export function notes(status) {
       finding.node !== null && `Node ${finding.node}: `, finding.partition && `${finding.partition.join("-")}${more}: `,
       plain(finding.message), finding.command && ["; run ", el("code", finding.command)], ".");
   });
-  const isAlone = !status.is_upgrade_finalized && status.nodes.length > 1;
-  const alone = isAlone && note(false, "Upgrade not finalized.", `Until it is, these are the figures of node ${status.answered_by} only.`);
   // One finding covers the hints of all nodes whose requests to the bucket fail.
   const hasOutage = status.findings.some((finding) => ["tier_bucket_failing", "tier_records_unreadable"].includes(finding.kind));
   const hints = hintNotes(status, (hint) => !(hasOutage && hint.kind === "tier_bucket_failing"));
   const all = [...hints, ...findings].sort((a, b) => b.matches(".grave") - a.matches(".grave"));
-  return withProperties(el("div", all, alone), { id: "notes" });
+  return withProperties(el("div", all), { id: "notes" });
 }

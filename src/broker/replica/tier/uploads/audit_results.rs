@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use corelog_base::{BucketLocation, LeaderEpoch, Offset, spans_jump_filler};
 use corelog_tier::{
-    AbortedSpan, AuditReport, DataObject, DataObjectBuilder, FooterFormat, LostRange, ObjectKind,
-    ObjectName, ObjectRow, PartitionPrefix, TierState,
+    AbortedSpan, AuditReport, DataObject, DataObjectBuilder, LostRange, ObjectKind, ObjectName,
+    ObjectRow, PartitionPrefix, TierState,
 };
 
 use super::deletable::is_after_recovery;
@@ -173,10 +173,7 @@ impl UploadingLeader<'_, '_> {
 
         let stored = self.state().discrepancies();
         let has_changed = stored.losses != losses || stored.leftover_bytes != leftover_bytes;
-        if has_changed
-            && self.footer_format() == FooterFormat::Checked
-            && self.replica.may_propose_tier_state()
-        {
+        if has_changed && self.replica.may_propose_tier_state() {
             let mut state = self.state().clone();
             state.record_discrepancies(losses, leftover_bytes);
             self.replica.propose_tier_state(state, self.cx);

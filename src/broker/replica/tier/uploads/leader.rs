@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{LeaderEpoch, Monotonic, Offset, TimestampMs};
-use corelog_cluster::LEVEL_OF_BUCKET_CHECKS;
 use corelog_log::Log;
 use corelog_rt::Runtime;
 use corelog_tier::{
@@ -255,7 +254,7 @@ impl UploadingLeader<'_, '_> {
         let topic = self.cx.image.topic(self.replica.assignment.key.topic)?;
         let timestamp_max = builder.timestamp_max();
         let facts = DataObjectFacts {
-            format: self.footer_format(),
+            format: FooterFormat::Checked,
             prefix: self.prefix(),
             epoch: self.uploads.epoch,
             random,
@@ -394,15 +393,6 @@ impl UploadingLeader<'_, '_> {
         uploads.arrivals.forget_below(waiting.start);
         if !waiting.is_empty() {
             uploads.arrivals.observe(waiting.end, objects_end, self.now);
-        }
-    }
-
-    /// Returns the newest format that all nodes can read.
-    pub(super) fn footer_format(&self) -> FooterFormat {
-        if self.cx.image.feature_level() >= LEVEL_OF_BUCKET_CHECKS {
-            FooterFormat::Checked
-        } else {
-            FooterFormat::Unchecked
         }
     }
 
