@@ -127,8 +127,8 @@ super::row::define_excuses! {
         manual: "If a partition is recovered from a replica that was full",
     }
     RecoveryWithoutJump {
-        waives: "A recovery of a mirror, or below feature level 8, may reuse lost offsets.",
-        manual: "A recovery gives offsets twice in a mirror topic, below feature level 8",
+        waives: "A recovery of a mirror may reuse lost offsets.",
+        manual: "A recovery gives offsets twice in a mirror topic",
     }
     SecondHistoryInBucket {
         waives: "The restore of a recovered or restored partition may demand a choice.",
@@ -143,8 +143,8 @@ super::row::define_excuses! {
         manual: "Without proof, it is aborted in this partition, and may be torn",
     }
     RestartedProducer {
-        waives: "A producer's commit is not tried after a restore, or after a recovery below \
-            feature level 8. The producer takes a new epoch instead.",
+        waives: "A producer's commit is not tried after a restore. The producer takes a new \
+            epoch instead.",
         manual: "Restart transactional producers, or their next commit may include aborted \
             records.",
     }

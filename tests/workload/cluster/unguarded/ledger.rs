@@ -276,9 +276,6 @@ pub(super) struct ClaimLedger {
     pub forked_nodes: NodeSet,
     /// The node that can't be started, if any. Its disk is intact.
     pub dead_node: Option<NodeId>,
-    /// The window in which the operator ignored health's advice to finalize an upgrade. Each node's
-    /// own retention may delete records then.
-    pub unfinalized_upgrade: DeletionWindow,
     /// Whether [`WorkloadTopic::Renewed`] is deleted and not yet created again.
     is_renewed_deleted: bool,
     /// Whether the deletion of [`WorkloadTopic::Renewed`] was ever requested.
@@ -401,15 +398,7 @@ impl ClaimLedger {
     pub(super) fn deletion_excuse(&self, id: RecordId) -> Option<Excuse> {
         let record = &self.records[id as usize];
         let partition = &self.partitions[record.topic as usize];
-        let is_unprotected = !matches!(
-            record.topic,
-            WorkloadTopic::Kept
-                | WorkloadTopic::Compacted
-                | WorkloadTopic::Written
-                | WorkloadTopic::Renewed
-        );
         let is_deleted = self.may_be_deleted(record.subject_topic)
-            || is_unprotected && self.unfinalized_upgrade.covers(record)
             || record.offset? < partition.trimmed_before && !record.is_given_up;
         if is_deleted {
             return Some(Excuse::PermittedDeletion);
@@ -659,9 +648,7 @@ impl ClaimLedger {
         self.is_deletion_in_doubt |= self.was_renewed_deleted;
 
         let altered = &mut self.partitions[WorkloadTopic::Altered as usize];
-        for window in
-            [&mut altered.retention, &mut altered.compaction, &mut self.unfinalized_upgrade]
-        {
+        for window in [&mut altered.retention, &mut altered.compaction] {
             if *window != DeletionWindow::Never {
                 *window = DeletionWindow::Open;
             }

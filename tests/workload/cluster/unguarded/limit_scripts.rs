@@ -43,8 +43,6 @@ pub enum LimitScript {
     LoseTransactionState,
     /// A partition moves to a replica that has lost its segments. The sound node is removed.
     MoveToCorruptReplica,
-    /// `cluster recover` runs below feature level 8.
-    RecoverUnfinalized,
     /// `log recover` runs on a node that was down during a `cluster recover`.
     RecoverTwice,
     /// `log recover` runs on a backup from before a `cluster recover`.
@@ -81,12 +79,8 @@ impl LimitScript {
         }
         run::watch_machines(&scenario);
 
-        let level = match self {
-            Self::RecoverUnfinalized => InitialLevel::Unfinalized,
-            _ => InitialLevel::Latest,
-        };
         scenario.clone().run(async move {
-            run::form_cluster(&scenario, self.node_count(), level).await;
+            run::form_cluster(&scenario, self.node_count(), InitialLevel::Latest).await;
             scenario.rt.spawn(scenario.clone().monitor());
             self.take_steps(&scenario).await;
             verdict::run_final_checks(&scenario).await;
@@ -114,7 +108,6 @@ impl LimitScript {
         match self {
             Self::ReplaceBesideDeadNode => 5,
             Self::RestoreBeforeReplacement
-            | Self::RecoverUnfinalized
             | Self::RecoverTwice
             | Self::RecoverFromBackup
             | Self::CorruptObjectsBesideDeadNode
@@ -136,7 +129,6 @@ impl LimitScript {
             Self::StartWithoutJournal => lose_journal(scenario),
             Self::LoseTransactionState => lose_transaction_state(scenario).await,
             Self::MoveToCorruptReplica => move_to_corrupt_replica(scenario).await,
-            Self::RecoverUnfinalized => recover_without_node_2(scenario).await,
             Self::RecoverTwice => {
                 recover_without_node_2(scenario).await;
                 recover_alone_on(scenario, &scenario.nodes[2]).await;

@@ -26,9 +26,8 @@
 //!
 //! The workload has one to five machines, and these limits. The only I/O error is ENOSPC, also
 //! after a short write and from flushes and renames. No backup is restored across a recovery,
-//! except in a scripted case. While the operator puts off finalizing an upgrade, each node's own
-//! retention may delete. A partition that has lost files on a quorum of its replicas only has to
-//! keep the rest on disk, and be named by health.
+//! except in a scripted case. A partition that has lost files on a quorum of its replicas only has
+//! to keep the rest on disk, and be named by health.
 //!
 //! Two histories in one term are not excused, so a rare seed with an undetected restore fails.
 

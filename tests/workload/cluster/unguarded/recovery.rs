@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use corelog_base::{NodeId, Offset, OffsetNumbering};
-use corelog_cluster::LEVEL_OF_OFFSET_JUMPS;
 use corelog_history::excuses::Excuse;
 use corelog_simkafka::DesiredNodeState;
 use corelog_simkafka::{Finding, OperatorCommand, RecoveryProspect, RecoveryReport};
@@ -274,7 +273,8 @@ pub(super) async fn recover_partitions(scenario: &UnguardedScenario) -> Vec<Work
             check_listed_as_lost(scenario, topic, *node);
         }
         audit::give_up_replicas(scenario, topic, &lost, &unreachable);
-        note_forced_election(scenario, topic, &queried_node);
+        let missing_jump = scenario.mirror_of(topic).map(|_| Excuse::RecoveryWithoutJump);
+        scenario.ledger.with(|ledger| ledger.note_recovery(topic, missing_jump));
 
         quiet_recovery::check_empty_start_is_refused(scenario, &terminal, &candidate).await;
 
@@ -306,25 +306,6 @@ fn note_given_up(scenario: &UnguardedScenario, topic: WorkloadTopic, description
         digits.and_then(|digits| digits.parse().ok()).expect("the end of a replica")
     });
     audit::keep_given_up_records(scenario, topic, Offset(end));
-}
-
-/// Enters in the ledger that `cluster recover` is sent to `queried_node`.
-fn note_forced_election(
-    scenario: &UnguardedScenario,
-    topic: WorkloadTopic,
-    queried_node: &ClusterNode,
-) {
-    let is_unfinalized = queried_node
-        .serving_broker(0)
-        .is_some_and(|broker| broker.image(|image| image.feature_level()) < LEVEL_OF_OFFSET_JUMPS);
-    if is_unfinalized {
-        scenario.notes.with(|notes| notes.producer_restarts += 1);
-    }
-
-    let keeps_offsets = is_unfinalized || scenario.mirror_of(topic).is_some();
-    scenario.ledger.with(|ledger| {
-        ledger.note_recovery(topic, keeps_offsets.then_some(Excuse::RecoveryWithoutJump));
-    });
 }
 
 /// Runs `log recover --lost` on a random node that has the metadata. All other disks are emptied,

@@ -1,11 +1,9 @@
 //! The operator's steps that permit the deletion of records, and their entries in the ledger.
 
 use corelog_base::Offset;
-use corelog_cluster::FEATURE_LEVEL_MAX;
 use corelog_simkafka::OperatorCommand;
 
 use super::ledger::DeletionWindow;
-use super::recovery::HealthAdvice;
 use super::scenario::UnguardedScenario;
 use super::topics::{NodeConfigFile, WorkloadTopic};
 use crate::cluster::node::ClusterNode;
@@ -177,21 +175,4 @@ pub(super) fn set_config_file(
     scenario.log_step(format!("node {} gets the file {file:?}", node.id));
     node.setup.with(|setup| setup.config_flags = file.flags());
     scenario.notes.with(|notes| notes.config_files.insert(node.id, file));
-}
-
-/// Finalizes an upgrade if health suggests it, or postpones that at random. An operator who
-/// postpones it has been warned that the nodes' own files and clocks decide what is kept.
-pub(super) async fn consider_finalizing(scenario: &UnguardedScenario) {
-    if !HealthAdvice::collect(scenario).await.suggests_command("cluster upgrade finalize") {
-        return;
-    }
-
-    scenario.log_step("health suggests finalizing");
-    if scenario.chance(600)
-        && operator::run_command(scenario, OperatorCommand::Finalize(FEATURE_LEVEL_MAX)).await
-    {
-        scenario.ledger.with(|ledger| ledger.unfinalized_upgrade.close(scenario.rt.now()));
-    } else if scenario.members().len() > 1 {
-        scenario.ledger.with(|ledger| ledger.unfinalized_upgrade = DeletionWindow::Open);
-    }
 }

@@ -4,9 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::Random;
-use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_OF_SAFETY_RULES};
+use corelog_cluster::FEATURE_LEVEL_MAX;
 use corelog_rt::Shared;
 use corelog_sim::Sim;
+use corelog_simkafka::OperatorCommand;
 
 use super::ledger::{ClaimLedger, RecordClaim};
 use super::mirror::{FeederMode, MirrorCounts, MirrorWorkload};
@@ -59,9 +60,8 @@ pub struct UnguardedReport {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum InitialLevel {
     Latest,
-    /// The cluster forms with an earlier release, and is restarted with the current one.
-    Unfinalized,
-    /// The same, and the operator then may finalize the upgrade.
+    /// The cluster forms with the previous release, and is restarted with the current one. The
+    /// operator then may finalize the upgrade.
     Upgraded,
 }
 
@@ -342,13 +342,20 @@ pub(super) fn spawn_clients(scenario: &UnguardedScenario, is_ending: &Shared<boo
     }
 }
 
+/// Finalizes the upgrade, or postpones that at random. A repeat changes nothing.
+pub(super) async fn consider_finalizing(scenario: &UnguardedScenario) {
+    if scenario.chance(600) {
+        operator::run_command(scenario, OperatorCommand::Finalize(FEATURE_LEVEL_MAX)).await;
+    }
+}
+
 /// Forms a cluster of the first `initial_count` nodes, and creates the topics.
 pub(super) async fn form_cluster(
     scenario: &UnguardedScenario,
     initial_count: usize,
     initial_level: InitialLevel,
 ) {
-    let is_upgraded = initial_level != InitialLevel::Latest;
+    let is_upgraded = initial_level == InitialLevel::Upgraded;
     let initial_nodes = &scenario.nodes[..initial_count];
 
     let start = async |level: u16| {
@@ -366,7 +373,7 @@ pub(super) async fn form_cluster(
     };
 
     initial_nodes.iter().for_each(|node| node.set_join_nodes(initial_nodes));
-    start(if is_upgraded { LEVEL_OF_SAFETY_RULES - 1 } else { FEATURE_LEVEL_MAX }).await;
+    start(if is_upgraded { FEATURE_LEVEL_MAX - 1 } else { FEATURE_LEVEL_MAX }).await;
 
     if let Some(tiering) = &scenario.tiering {
         tiering.init(scenario).await;
@@ -388,10 +395,7 @@ pub(super) async fn form_cluster(
             operator::stop_node(scenario, node).await;
         }
         start(FEATURE_LEVEL_MAX).await;
-    }
-
-    if initial_level == InitialLevel::Upgraded {
-        retention::consider_finalizing(scenario).await;
+        consider_finalizing(scenario).await;
     }
 
     let have_leaders = || WorkloadTopic::ALL.iter().all(|topic| scenario.leader(*topic).is_some());

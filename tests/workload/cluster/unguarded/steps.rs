@@ -152,20 +152,19 @@ impl StepRunner {
         }
 
         if scenario.notes.with(|notes| notes.has_recoveries) {
-            // Offsets jump only at the latest feature levels.
+            // Recoveries, mirrors and tiering run only at the latest feature level.
             kinds.retain(|kind| *kind != StepKind::Finalize);
             kinds.extend([StepKind::QuietRecovery; 3]);
             kinds.extend([StepKind::Recover, StepKind::Replicas]);
         }
 
         if scenario.mirror.is_some() {
-            // Roles need the latest feature level. A move after a trim starts with a snapshot.
+            // A move after a trim starts with a snapshot.
             kinds.retain(|kind| *kind != StepKind::Finalize);
             kinds.extend([StepKind::Trim, StepKind::Move]);
         }
 
         if scenario.tiering.is_some() {
-            // Tiering needs the latest feature level.
             kinds.retain(|kind| *kind != StepKind::Finalize);
             let drawn =
                 TIER_KINDS_PER_MILLE.iter().filter(|(_, per_mille)| scenario.chance(*per_mille));
@@ -339,7 +338,7 @@ impl StepRunner {
                     groups::check_offsets(scenario, WorkloadTopic::Renewed).await;
                 }
             }
-            StepKind::Finalize => retention::consider_finalizing(scenario).await,
+            StepKind::Finalize => super::run::consider_finalizing(scenario).await,
             StepKind::MayStop => stop_if_allowed(scenario, node).await,
             StepKind::Recover => lose_nodes_and_recover(scenario, node).await,
             StepKind::RecoverAlone => self.recover_alone().await,

@@ -191,12 +191,6 @@ fn limit_of_a_move_to_a_corrupt_replica() {
 }
 
 #[test]
-#[cfg(debug_assertions)]
-fn limit_of_a_recovery_below_feature_level_8() {
-    check_limit(LimitScript::RecoverUnfinalized, Excuse::RecoveryWithoutJump);
-}
-
-#[test]
 fn a_node_that_has_missed_a_recovery_reuses_no_offset() {
     let (_, failures) = run_seeds("unguarded", 0..2, 1, |seed| LimitScript::RecoverTwice.run(seed));
     assert_eq!(failures, []);
