@@ -24,7 +24,7 @@ pub enum EntryKind {
     /// Records of the cluster's metadata, encoded by `cluster`. Takes one offset.
     Metadata = 4,
     /// A change of the partition's state with a tagged body, encoded by `partition`. Takes no
-    /// offset. Needs feature level 6.
+    /// offset.
     Control = 5,
 }
 

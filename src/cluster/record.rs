@@ -76,9 +76,9 @@ pub enum MetadataRecord {
     Policy(PolicyChange),
     /// Sets the mirroring role that a topic's partitions must take.
     Mirror(TopicId, MirrorTarget),
-    /// Changes the metadata about mirroring between two clusters. Of a
-    /// settings update, only the topic name and the source's settings are used. A separate record
-    /// changes the topic's own configs.
+    /// Changes the metadata about mirroring between two clusters. Of a settings update, only the
+    /// topic name and the source's settings are used. A separate record changes the topic's own
+    /// configs.
     Pair(PairChange),
     /// Changes the metadata of tiered storage.
     Tier(TierChange),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::{OffsetQuery, PartitionKey};
 use corelog_cluster::{MetadataImage, PartitionRegistration, QuotaKind, TopicImage};
 use corelog_front::ClientIdentity;
@@ -67,7 +67,6 @@ impl StatusService {
         let mut rows = JoinSet::new();
         for partition in topic.partitions().iter().skip(first).take(PAGE_PARTITIONS_MAX) {
             let service = self.clone();
-            let image = Arc::clone(&image);
             let partition = partition.clone();
             let key = PartitionKey { topic: topic.id, partition: partition.index };
             rows.spawn(async move { (key, service.partition_row(key, &partition).await) });

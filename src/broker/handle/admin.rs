@@ -9,7 +9,7 @@ use super::config_file;
 use crate::api::admin::AdminRequest;
 use crate::api::{QuorumStatus, admin_requests};
 use crate::core::{controller, ensure_name_lease, wait_for_permit};
-use crate::{Broker, Error, Outcomes, Result};
+use crate::{Broker, Outcomes, Result};
 
 /// How long a block of producer ids may take to commit.
 const PRODUCER_IDS_WAIT_MAX: Duration = Duration::from_secs(10);

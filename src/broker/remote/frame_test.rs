@@ -12,7 +12,6 @@ use super::*;
 use crate::Error;
 use crate::api::MarkerEpochRule;
 use crate::remote::calls::KINDS;
-use crate::remote::header::HEADER_BYTES;
 use crate::remote::samples::parts::NamedSamples;
 use crate::remote::samples::{
     errors, level_4, level_4_responses, level_5, level_6, level_7, level_8, level_9,

@@ -16,7 +16,7 @@ use super::steps::{StepKind, StepRunner};
 use super::tiering::{LARGE_OBJECT_BYTES, TierCounts, TieringWorkload, has_bucket};
 use super::topics::{NodeConfigFile, WorkloadTopic};
 use super::{
-    audit, client, exits, groups, lasting_producer, quiet_recovery, resuming_consumer, retention,
+    audit, client, exits, groups, lasting_producer, quiet_recovery, resuming_consumer,
     tailing_consumer, tier_consumer, tier_restore, verdict,
 };
 use crate::cluster::node::ClusterNode;
