@@ -245,16 +245,16 @@ fn check_value_in_context(scope: &ConfigScope, name: &str, value: &str) -> Resul
     let (kind, message) = match name {
         _ if value.is_empty() => return Ok(()),
         DEAD_LETTER_TOPIC if value.starts_with("__") => {
-            (ErrorKind::InvalidConfig, "must not start with __".into())
+            (ErrorKind::InvalidConfig, "must not start with __")
         }
         REGISTRY_ID_FLOOR if *scope != ConfigScope::AllBrokers => {
-            (ErrorKind::InvalidRequest, "is set for the whole cluster: name no broker".into())
+            (ErrorKind::InvalidRequest, "is set for the whole cluster: name no broker")
         }
         CORDONED_LOG_DIRS if *scope == ConfigScope::AllBrokers => {
-            (ErrorKind::InvalidRequest, "is set for one broker: name it".into())
+            (ErrorKind::InvalidRequest, "is set for one broker: name it")
         }
         CORDONED_LOG_DIRS if split_list(value).count() > 1 => {
-            (ErrorKind::InvalidRequest, "is * or the broker's one data directory".into())
+            (ErrorKind::InvalidRequest, "is * or the broker's one data directory")
         }
         _ => return Ok(()),
     };
