@@ -102,7 +102,7 @@ impl StatusService {
         });
 
         Ok(json!({
-            "topic": TopicRow::new(&snapshot.0, &image, topic, stats),
+            "topic": TopicRow::new(&snapshot.0, topic, stats),
             "settings": permissions.may_describe_configs(name).then(|| non_default_settings(&image, topic)),
             "effective_settings": permissions.may_describe_configs(name).then(|| effective_settings(&image, topic)),
             "groups": Vec::from_iter(listed),
