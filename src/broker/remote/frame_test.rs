@@ -12,7 +12,6 @@ use super::*;
 use crate::Error;
 use crate::api::MarkerEpochRule;
 use crate::remote::calls::KINDS;
-use crate::remote::header::HEADER_BYTES;
 use crate::remote::samples::parts::NamedSamples;
 use crate::remote::samples::{
     errors, level_4, level_4_responses, level_5, level_6, level_7, level_8, level_9,
@@ -71,20 +70,9 @@ fn decode(bytes: &[u8]) -> Option<Frame> {
 
 #[test]
 fn frames_are_as_recorded() {
-    let sample = |(name, frame)| {
-        let sample = FrameSample::new(name, frame, encode, decode);
-        if name == "answer/quorum/clock" { sample.allow_extension(adds_wall_clock) } else { sample }
-    };
-
+    let sample = |(name, frame)| FrameSample::new(name, frame, encode, decode);
     let samples: Vec<_> = named_frames().into_iter().map(sample).collect();
     check_recorded("broker.txt", &samples);
-}
-
-/// Returns whether today's frame differs from the released one only by the wall clock. Since
-/// 3d94421, a mark and the wall clock stand between the header and the archive. Earlier releases
-/// skip these 16 bytes: they read an archive from its end, and its alignment stays.
-fn adds_wall_clock(released: &[u8], today: &[u8]) -> bool {
-    released == [&today[..HEADER_BYTES], &today[HEADER_BYTES + 16..]].concat()
 }
 
 #[test]
