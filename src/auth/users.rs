@@ -11,7 +11,6 @@ use crate::credential::{
     ITERATIONS_MIN, SALT_BYTES, ScramHash, StoredCredential, constant_time_eq,
 };
 use crate::error::{Error, ErrorKind};
-use crate::properties::read_as_latin1;
 
 /// The length limit of a username. No user has a longer name, and it would only fill the logs.
 const NAME_BYTES_MAX: usize = 1024;
@@ -54,10 +53,16 @@ pub struct AuthenticatedUser {
 }
 
 /// The PLAIN users of the node's configuration: `user_NAME="…"` in a JAAS line.
-///
-/// Only two digests are kept per user: of the password as written, and as Java reads it.
 #[derive(Clone, Default)]
-pub struct ConfiguredPasswords(BTreeMap<String, [Vec<u8>; 2]>);
+pub struct ConfiguredPasswords(BTreeMap<String, ConfiguredPassword>);
+
+/// The facts that are kept in place of a configured password.
+#[derive(Clone)]
+struct ConfiguredPassword {
+    /// The digest of the password in UTF-8.
+    digest: Vec<u8>,
+    is_ascii: bool,
+}
 
 /// The credential that a login is checked against. For an unknown user it is a decoy, which matches
 /// no password and takes as long to check.
@@ -92,12 +97,15 @@ impl AuthenticatedUser {
 
 impl ConfiguredPasswords {
     /// Adds a user, or replaces the user's password.
-    ///
-    /// A Java client reads its properties as Latin-1, so it sends a non-ASCII password differently.
-    /// Both forms are accepted.
     pub fn insert(&mut self, name: &str, password: &SecretString) {
-        let as_latin1 = read_as_latin1(password.expose_secret()).into();
-        self.0.insert(name.to_owned(), [password, &as_latin1].map(password_digest));
+        let digest = password_digest(password);
+        let is_ascii = password.expose_secret().is_ascii();
+        self.0.insert(name.to_owned(), ConfiguredPassword { digest, is_ascii });
+    }
+
+    /// Iterates over the users whose password has characters beyond ASCII.
+    pub fn users_beyond_ascii(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, password)| !password.is_ascii).map(|(name, _)| name.as_str())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -107,9 +115,7 @@ impl ConfiguredPasswords {
     /// Returns whether `password` is the configured password of the user `name`.
     pub(crate) fn matches(&self, name: &str, password: &SecretString) -> bool {
         let presented = password_digest(password);
-        self.0.get(name).is_some_and(|[as_written, as_latin1]| {
-            constant_time_eq(as_written, &presented) | constant_time_eq(as_latin1, &presented)
-        })
+        self.0.get(name).is_some_and(|configured| constant_time_eq(&configured.digest, &presented))
     }
 }
 
