@@ -44,11 +44,7 @@ impl Connection {
         options: &ClientOptions,
         runtime: &Handle,
     ) -> Result<Self, Error> {
-        let open = |security| async move {
-            let options = ClientOptions { security, ..options.clone() };
-            Self::open_once(address, &options, runtime).await
-        };
-        let opening: ConnectFuture<'_> = Box::pin(options.security.open(open, Error::mismatch));
+        let opening: ConnectFuture<'_> = Box::pin(Self::establish(address, options, runtime));
         let opened = opening.await;
 
         match &opened {
@@ -65,8 +61,8 @@ impl Connection {
         opened
     }
 
-    /// Makes one attempt to connect, with exactly the security settings of `options`.
-    async fn open_once(
+    /// Connects, logs in, and exchanges Hello.
+    async fn establish(
         address: &str,
         options: &ClientOptions,
         runtime: &Handle,
