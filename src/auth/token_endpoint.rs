@@ -97,15 +97,8 @@ impl TokenEndpoint {
 
     /// Trims `text`, and URL-encodes it if the endpoint is configured for that.
     fn encode_parameter(&self, text: &str) -> String {
-        let encode = |byte: u8| match byte {
-            b' ' => "+".to_owned(),
-            _ if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) => {
-                char::from(byte).to_string()
-            }
-            _ => format!("%{byte:02X}"),
-        };
         if self.url_encodes_credentials {
-            text.trim().bytes().map(encode).collect()
+            form_urlencoded::byte_serialize(text.trim().as_bytes()).collect()
         } else {
             text.trim().to_owned()
         }

@@ -117,13 +117,8 @@ impl TopicId {
 impl fmt::Display for TopicId {
     /// Formats the id as a hyphenated UUID, the form that directory names use.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, byte) in self.0.iter().enumerate() {
-            if matches!(i, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        let groups = [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| hex::encode(&self.0[group]));
+        f.write_str(&groups.join("-"))
     }
 }
 
@@ -138,18 +133,7 @@ impl std::str::FromStr for TopicId {
 
     /// Parses 32 hexadecimal digits. Hyphens are ignored.
     fn from_str(text: &str) -> Result<Self, ()> {
-        let mut id = [0u8; 16];
-        let mut digits = text.bytes().filter(|b| *b != b'-');
-        for byte in &mut id {
-            let high = digits.next().and_then(|d| (d as char).to_digit(16)).ok_or(())?;
-            let low = digits.next().and_then(|d| (d as char).to_digit(16)).ok_or(())?;
-            *byte = (high * 16 + low) as u8;
-        }
-
-        if digits.next().is_some() {
-            return Err(());
-        }
-        Ok(TopicId(id))
+        hex::FromHex::from_hex(text.replace('-', "")).map(TopicId).map_err(drop)
     }
 }
 

@@ -59,6 +59,7 @@ mod values;
 
 pub use arguments::{LocalCommand, run};
 pub use cluster::recovery_advice::{RecoveryFlags, RecoverySideEffects};
+pub use connection::node_http::get_from_node;
 pub use corelog_bench::{HostLatency, measure_host_latencies};
 pub use output::error::{CommandError, EXIT_PARTIAL, EXIT_UNREACHABLE};
 pub use output::print::{OutputFormat, print, print_json};

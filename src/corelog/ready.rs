@@ -1,21 +1,20 @@
 //! `corelog ready`: requests a node's `/ready`, for health checks and scripts that have no `curl`.
 
-use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use corelog_cli::{CommandError, print, run_command};
+use corelog_cli::{CommandError, get_from_node, print, run_command};
 use corelog_node::NodeSettings;
 use corelog_rt::Runtime;
 
-/// The time limit for connecting, and for each read of the response.
+/// The time limit of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause between two requests of `--wait`.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The most bytes of a response that are read. A node sends one sentence.
-const RESPONSE_BYTES_MAX: u64 = 16 << 10;
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// Check that the node on this machine serves clients, as its /ready reports. Needs no login. Exits
 /// with 0 if so, and otherwise with 1, as a container's health check must.
@@ -43,7 +42,7 @@ impl ReadyArgs {
         }
 
         let started_at = Instant::now();
-        while let Err(reason) = check_ready(settings.http_listen) {
+        while let Err(reason) = check_ready(settings.http_listen).await {
             if started_at.elapsed().as_secs() >= self.wait {
                 return Err(CommandError::refused(reason));
             }
@@ -54,31 +53,19 @@ impl ReadyArgs {
     }
 }
 
-/// Requests `/ready` once, and fails with the reason if the node is not ready.
-fn check_ready(address: SocketAddr) -> Result<(), String> {
+/// Requests `/ready` once, and fails with the reason if the node is not ready. A listener with TLS
+/// serves `/ready` in plaintext too, and Linux connects to loopback for the wildcard address.
+async fn check_ready(address: SocketAddr) -> Result<(), String> {
     let no_node = |reason: &str| {
         format!(
             "no node responds at {address} ({reason}): start it, or give its http.listen with --http"
         )
     };
 
-    let response = request_ready(address).map_err(|error| no_node(&error.to_string()))?;
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    match head.split(' ').nth(1) {
-        Some("200") => Ok(()),
-        Some("503") => Err(format!("the node is not ready: {}", body.trim())),
-        _ => Err(no_node("that port has no /ready")),
+    match get_from_node(&address.to_string(), "/ready", RESPONSE_BYTES_MAX, REQUEST_TIMEOUT).await {
+        Ok((200, _)) => Ok(()),
+        Ok((503, body)) => Err(format!("the node is not ready: {}", body.trim())),
+        Ok(_) => Err(no_node("that port has no /ready")),
+        Err(reason) => Err(no_node(&reason)),
     }
-}
-
-/// Returns the whole HTTP response. A listener with TLS serves `/ready` in plaintext too, and Linux
-/// connects to loopback for the wildcard address.
-fn request_ready(address: SocketAddr) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    stream.write_all(b"GET /ready HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-
-    let mut response = String::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response)?;
-    Ok(response)
 }

@@ -57,8 +57,7 @@ mod tests {
         // RFC 4231, test case 2.
         let proof = ClusterSecret::new("Jefe").sign(&[b"what do ya want ", b"for nothing?"]);
         let expected = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
-        let hex: String = proof.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, expected);
+        assert_eq!(hex::encode(proof), expected);
     }
 
     #[test]

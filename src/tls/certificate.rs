@@ -1,6 +1,5 @@
 //! Parses the names and dates of X.509 certificates. Nothing here verifies a signature.
 
-use std::fmt::Write;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
@@ -162,11 +161,7 @@ fn format_attribute(attribute: &AttributeTypeAndValue) -> x509_cert::der::Result
         return Ok(format!("{keyword}={}", escape_attribute_value(&text)));
     }
 
-    let mut text = format!("{}=#", keyword.unwrap_or(&oid));
-    for byte in value.to_der()? {
-        let _ = write!(text, "{byte:02x}");
-    }
-    Ok(text)
+    Ok(format!("{}=#{}", keyword.unwrap_or(&oid), hex::encode(value.to_der()?)))
 }
 
 /// Decodes an ASN.1 string. Returns `None` if it is not valid text, because a lossy conversion

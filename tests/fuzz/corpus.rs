@@ -1,7 +1,6 @@
 //! Reads corpus files. Each line is one seed input in the form `label hex`. Empty lines and lines
 //! that start with `#` are skipped.
 
-use std::fmt::Write;
 use std::path::Path;
 
 /// A labelled input from which the fuzzer derives its mutations.
@@ -33,21 +32,12 @@ pub fn read_corpus(path: &Path) -> Vec<Seed> {
 pub(crate) fn parse_seed(line: &str) -> Option<Seed> {
     // A label without digits stands for an empty input.
     let (label, digits) = line.trim_end().split_once(' ').unwrap_or((line.trim_end(), ""));
-    let digits: Vec<u32> = digits.chars().map(|c| c.to_digit(16)).collect::<Option<_>>()?;
-    let pairs = digits.chunks(2).map(|pair| match pair {
-        [high, low] => u8::try_from(high * 16 + low).ok(),
-        _ => None,
-    });
-
-    Some(Seed { label: label.to_owned(), bytes: pairs.collect::<Option<_>>()? })
+    Some(Seed { label: label.to_owned(), bytes: hex::decode(digits).ok()? })
 }
 
 /// Formats bytes as lower-case hex digits, as in a corpus file.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(bytes)
 }
 
 #[cfg(test)]

@@ -21,7 +21,6 @@ pub(crate) use connection::{HttpResponse, ResponseBudget, SMALL_BODY_BYTES, serv
 pub(crate) use guard::GuardedListener;
 pub use metrics_server::serve_metrics;
 pub(crate) use origin::HttpOrigin;
-pub(crate) use page::percent_decode;
 pub(crate) use port::establish_connection;
 pub use port::{HttpPeer, HttpPort};
 pub use server::{listen, serve};

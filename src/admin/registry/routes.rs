@@ -1,6 +1,7 @@
 //! Translates the routes of Confluent's REST interface into the registry's operations.
 
 use corelog_schema::{SchemaKey, SchemaType};
+use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -14,7 +15,6 @@ use super::registration::SchemaRequest;
 use super::schema::Guid;
 use super::service::Registry;
 use super::state::Deleted;
-use crate::http::percent_decode;
 
 /// The number of schemas in a list whose request has no `limit`.
 const LISTED_SCHEMAS_DEFAULT: usize = 1000;
@@ -42,10 +42,8 @@ pub(super) enum ApiResponse {
 impl ApiRequest<'_> {
     /// Returns a parameter of the query. A missing one is empty.
     fn parameter(&self, name: &str) -> String {
-        let pairs = self.query.split('&').filter_map(|pair| pair.split_once('='));
-        let mut values = pairs.filter(|(key, _)| *key == name);
-        let value = values.next().and_then(|(_, value)| percent_decode(value));
-        String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
+        let mut pairs = form_urlencoded::parse(self.query.as_bytes());
+        pairs.find(|(key, _)| key == name).map(|(_, value)| value.into_owned()).unwrap_or_default()
     }
 
     fn flag(&self, name: &str) -> bool {
@@ -109,8 +107,7 @@ impl Registry {
         path: &str,
         mut request: ApiRequest<'_>,
     ) -> Result<ApiResponse> {
-        let decode =
-            |segment: &str| String::from_utf8(percent_decode(&segment.replace('+', "%2B"))?).ok();
+        let decode = |segment: &str| String::from_utf8(percent_decode_str(segment).collect()).ok();
         let segments: Option<Vec<String>> =
             path.split('/').filter(|s| !s.is_empty()).map(decode).collect();
         let segments =

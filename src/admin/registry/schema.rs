@@ -160,7 +160,7 @@ impl Guid {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let digits = text.replace('-', "");
         if digits.len() == 32 {
-            return Some(Self(u128::from_str_radix(&digits, 16).ok()?.to_be_bytes()));
+            return hex::FromHex::from_hex(digits).map(Self).ok();
         }
         Some(Self(BASE64_STANDARD.decode(text).ok()?.try_into().ok()?))
     }
@@ -172,7 +172,7 @@ impl Guid {
 
     /// Returns the form in responses, which is that of a UUID.
     pub(super) fn to_text(self) -> String {
-        let mut text = format!("{:032x}", u128::from_be_bytes(self.0));
+        let mut text = hex::encode(self.0);
         for position in [20, 16, 12, 8] {
             text.insert(position, '-');
         }

@@ -170,12 +170,8 @@ fn unescape_json(text: &str) -> Option<String> {
 
 /// Parses one or more pairs of hexadecimal digits, with or without white space between the pairs.
 fn parse_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let mut bytes = Vec::new();
-    for pair in text.split_whitespace().flat_map(|word| word.as_bytes().chunks(2)) {
-        bytes.push(u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok()?);
-    }
-
+    let words: Result<Vec<_>, _> = text.split_whitespace().map(hex::decode).collect();
+    let bytes = words.ok()?.concat();
     if bytes.is_empty() { None } else { Some(bytes) }
 }
 

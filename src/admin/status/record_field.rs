@@ -18,8 +18,8 @@ pub(super) fn field_json(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
     }
 
     let prefix = &bytes[..bytes.len().min(bytes_max)];
-    let hex: Vec<String> = prefix.iter().map(|byte| format!("{byte:02x}")).collect();
-    let mut field = json!({ "hex": hex.join(" "), "bytes": bytes.len(), "is_cut": is_truncated });
+    let pairs: Vec<String> = prefix.chunks(1).map(hex::encode).collect();
+    let mut field = json!({ "hex": pairs.join(" "), "bytes": bytes.len(), "is_cut": is_truncated });
     if let Some((schema_id, _)) = split_registry_header(bytes) {
         field["schema_id"] = schema_id.into();
     }

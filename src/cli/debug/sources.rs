@@ -7,15 +7,14 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use super::bundle::within;
+use crate::connection::node_http::get_from_node;
 use crate::output::error::CommandError;
 
 /// The most bytes of a node's metrics that are read.
-const METRICS_BYTES_MAX: u64 = 64 << 20;
+const METRICS_BYTES_MAX: usize = 64 << 20;
 /// The most bytes of a program's standard error that are kept.
 const ERRORS_BYTES_MAX: usize = 64 << 10;
 /// The pause between two checks whether a program that has closed its output has ended.
@@ -89,25 +88,11 @@ pub(super) async fn read_file_tail(path: &Path, bytes_max: usize) -> Result<Stri
 
 /// Fetches `/metrics` from `address`, without TLS or a login.
 pub(super) async fn fetch_metrics(address: &str) -> Result<String, CommandError> {
-    let mut response = String::new();
-    let exchange = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").await?;
-        stream.take(METRICS_BYTES_MAX).read_to_string(&mut response).await
-    };
-    let outcome = exchange.await;
-
-    if response.len() as u64 == METRICS_BYTES_MAX {
-        let reason = format!("they have {} MiB or more", METRICS_BYTES_MAX >> 20);
-        return Err(CommandError::refused(reason));
-    }
-
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    let reason = match (outcome, head.split(' ').nth(1)) {
-        (Ok(_), Some("200")) => return Ok(body.to_owned()),
-        (Ok(_), Some(status)) => format!("HTTP status {status}"),
-        (Ok(_), None) => "no HTTP response".to_owned(),
-        (Err(error), _) => error.to_string(),
+    // The caller limits the time, as for every section.
+    let reason = match get_from_node(address, "/metrics", METRICS_BYTES_MAX, Duration::MAX).await {
+        Ok((200, body)) => return Ok(body),
+        Ok((status, _)) => format!("HTTP status {status}"),
+        Err(reason) => reason,
     };
     Err(CommandError::refused(format!(
         "{reason}: give --http an address that needs no login, such as a node's metrics.listen"

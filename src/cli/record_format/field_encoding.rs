@@ -16,7 +16,7 @@ impl FieldEncoding {
     pub(super) fn encode_from(self, out: &mut Vec<u8>, start: usize) {
         let text = match self {
             Self::Raw => return,
-            Self::Hex => to_hex(&out[start..]),
+            Self::Hex => hex::encode(&out[start..]),
             Self::Base64 => STANDARD.encode(&out[start..]),
         };
         out.truncate(start);
@@ -37,19 +37,7 @@ impl FieldEncoding {
 pub(crate) fn parse_hex(text: &str) -> Result<Vec<u8>, &'static str> {
     let mut bytes = Vec::new();
     for word in text.split_whitespace() {
-        bytes.extend(from_hex(word).ok_or("give two hexadecimal digits per byte")?);
+        bytes.extend(hex::decode(word).or(Err("give two hexadecimal digits per byte"))?);
     }
     Ok(bytes)
-}
-
-/// Returns two lower-case hexadecimal digits per byte.
-pub(super) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-pub(super) fn from_hex(hex: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let decode_pair =
-        |pair: &[u8]| u8::try_from(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?).ok();
-    hex.as_bytes().chunks(2).map(decode_pair).collect()
 }

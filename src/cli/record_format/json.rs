@@ -14,12 +14,11 @@
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
-use corelog_base::{BYTE_ORDER_MARK, PartitionIndex, TimestampMs};
+use corelog_base::{PartitionIndex, TimestampMs};
 use corelog_client::ConsumedRecord;
 use serde_json::{Deserializer, Map, Value, json};
 
 use super::decoded::{DecodedFields, KeyOrValue, MessageNames};
-use super::field_encoding::{from_hex, to_hex};
 use super::input_limit::read_bounded;
 
 /// The example of copying a topic, in the help of `produce` and `consume`.
@@ -130,7 +129,7 @@ impl JsonRecordReader {
             }
 
             // Each of several concatenated files may start with a byte order mark.
-            let text = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
+            let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
             let text = text.trim_ascii_end();
             if !text.is_empty() {
                 let record = parse_record(text, self.line, &self.encoded_parts);
@@ -335,7 +334,7 @@ fn insert_bytes(object: &mut JsonObject, name: &str, bytes: Option<&Bytes>) {
 
     match std::str::from_utf8(bytes) {
         Ok(text) => object.insert(name.to_owned(), json!(text)),
-        Err(_) => object.insert(format!("{name}_hex"), json!(to_hex(bytes))),
+        Err(_) => object.insert(format!("{name}_hex"), json!(hex::encode(bytes))),
     };
 }
 
@@ -347,7 +346,7 @@ fn take_bytes(object: &mut JsonObject, name: &str) -> Result<Option<Bytes>, Stri
         (None | Some(Value::Null), None) => Ok(None),
         (Some(Value::String(text)), None) => Ok(Some(text.into())),
         (Some(_), None) => Err(format!("{name} must be text in quotes, or null")),
-        (None, Some(hex)) => match hex.as_str().and_then(from_hex) {
+        (None, Some(digits)) => match digits.as_str().and_then(|text| hex::decode(text).ok()) {
             Some(bytes) => Ok(Some(bytes.into())),
             None => Err(format!("{name}_hex must be text with two hex digits per byte")),
         },

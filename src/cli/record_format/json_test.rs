@@ -50,7 +50,7 @@ fn files_of_windows_are_read() {
     let records = read_records(text.as_bytes()).unwrap().into_iter();
     let parsed: Vec<_> = records.map(|r| (r.line, r.value.unwrap())).collect();
     assert_eq!(parsed, [(1, "a\r".into()), (3, "b".into())]);
-    assert_eq!(read_records(BYTE_ORDER_MARK), Ok(Vec::new()));
+    assert_eq!(read_records("\u{feff}".as_bytes()), Ok(Vec::new()));
     let error = read_records(b"{\"value\":\"K\xF6ln\"}").unwrap_err();
     assert!(error.starts_with("1: it is not UTF-8"), "{error}");
 }

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use corelog_auth::{ClientCredentials, ExposeSecret, HttpEndpoint, HttpRequest, SecretString};
 use corelog_client::Security;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -323,11 +324,9 @@ pub(super) fn is_loopback(host: &str) -> bool {
 
 /// Percent-encodes a subject for a path or a query.
 pub(crate) fn encode_subject(subject: &str) -> String {
-    let encode = |byte: u8| match byte {
-        _ if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) => char::from(byte).into(),
-        _ => format!("%{byte:02X}"),
-    };
-    subject.bytes().map(encode).collect()
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(subject, ESCAPED).to_string()
 }
 
 /// Returns the error for a successful response that lacks what the interface promises.

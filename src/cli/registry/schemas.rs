@@ -187,7 +187,7 @@ pub(crate) fn qualify_subject(subject: &str, parent: &str) -> String {
 
 /// Formats a GUID as a UUID: hexadecimal, in groups of 4, 2, 2, 2 and 6 bytes.
 fn format_guid(guid: [u8; 16]) -> String {
-    let mut text = format!("{:032x}", u128::from_be_bytes(guid));
+    let mut text = hex::encode(guid);
     for position in [20, 16, 12, 8] {
         text.insert(position, '-');
     }

@@ -500,7 +500,7 @@ fn machine_hash(machine: Option<&JoiningMachine>, address: SocketAddr) -> String
     let name =
         machine.map_or(address.ip().to_string(), |machine| format!("secret {}", machine.secret));
     let digest: [u8; 32] = Sha256::digest(name).into();
-    digest.map(|byte| format!("{byte:02x}"))[..MACHINE_HASH_BYTES].concat()
+    hex::encode(&digest[..MACHINE_HASH_BYTES])
 }
 
 /// Issues the short-lived certificate with which a machine requests admission. It names no host, so

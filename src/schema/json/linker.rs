@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use jsonschema::canonical::{self, CanonicalSchema};
 use jsonschema::{Draft, Registry, Validator, uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 
 use crate::SchemaError;
@@ -290,15 +291,15 @@ fn push_pointer_step(pointer: &mut String, key: &str) {
 
 /// Escapes what a URI's fragment can't contain. Generators write `#/definitions/List<Item>`.
 fn percent_encode(pointer: &str) -> String {
-    let mut encoded = String::new();
-    for byte in pointer.bytes() {
-        if byte.is_ascii_alphanumeric() || b"/%~$_-.".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'/')
+        .remove(b'%')
+        .remove(b'~')
+        .remove(b'$')
+        .remove(b'_')
+        .remove(b'-')
+        .remove(b'.');
+    utf8_percent_encode(pointer, ESCAPED).to_string()
 }
 
 /// Removes a keyword and returns its value, if that is a string.

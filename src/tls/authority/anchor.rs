@@ -123,6 +123,6 @@ impl Fingerprint {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.map(|byte| format!("{byte:02X}")).join(":"))
+        f.write_str(&self.0.map(|byte| hex::encode_upper([byte])).join(":"))
     }
 }

@@ -108,7 +108,7 @@ impl JoinToken {
     /// Returns a short hex id that names the token in lists and logs. The id is not secret.
     pub fn id(&self) -> String {
         let digest = Fingerprint::compute(self.signature.expose_secret()).0;
-        digest.map(|byte| format!("{byte:02x}"))[..ID_BYTES].concat()
+        hex::encode(&digest[..ID_BYTES])
     }
 
     /// Encodes the token, including its secret, as the text that an operator copies.

@@ -6,5 +6,4 @@
 mod query;
 mod routes;
 
-pub(crate) use query::percent_decode;
 pub(super) use routes::{PageRequest, handle_request};

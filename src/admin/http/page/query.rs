@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use corelog_base::{Offset, PartitionIndex, TimestampMs};
+use percent_encoding::percent_decode_str;
 
 use crate::status::{
     ListQuery, RecordSearch, RecordSearchFilter, SchemaDecoding, SearchStart, SearchTerm,
@@ -55,7 +56,7 @@ impl QueryString<'_> {
         }
 
         for name in ["offset", "time", "key", "text", "record"] {
-            if self.parameter_bytes(name)?.is_some() {
+            if self.parameter_bytes(name).is_some() {
                 return Err(StatusError::Invalid(format!(
                     "partition=all returns the newest records: leave out {name}, or name one partition"
                 )));
@@ -117,7 +118,7 @@ impl QueryString<'_> {
     fn record_filter(&self) -> Result<RecordSearchFilter, StatusError> {
         let text = self.search_text("text")?;
         Ok(RecordSearchFilter {
-            key: self.parameter_bytes("key")?.map(SearchTerm::new),
+            key: self.parameter_bytes("key").map(SearchTerm::new),
             text: if text.is_empty() { None } else { Some(SearchTerm::new(text)) },
             offset: self.number("record")?.map(Offset),
         })
@@ -138,31 +139,12 @@ impl QueryString<'_> {
     }
 
     /// Returns the percent-decoded value of the first parameter called `name`, if any.
-    fn parameter_bytes(&self, name: &str) -> Result<Option<Vec<u8>>, StatusError> {
+    /// `form_urlencoded::parse` would replace the bytes that are not UTF-8, which a key may have.
+    fn parameter_bytes(&self, name: &str) -> Option<Vec<u8>> {
         let mut pairs = self.0.split('&').filter_map(|pair| pair.split_once('='));
-        let parameter = pairs.find(|(key, _)| *key == name);
-        let invalid =
-            || StatusError::Invalid(format!("each % in {name} needs two hexadecimal digits"));
-        let decoded = parameter.map(|(_, value)| percent_decode(value).ok_or_else(invalid));
-        decoded.transpose()
+        let (_, value) = pairs.find(|(key, _)| *key == name)?;
+        Some(percent_decode_str(&value.replace('+', " ")).collect())
     }
-}
-
-/// Decodes a form-encoded value: `+` is a space, and `%XX` is a byte. Returns `None` for a
-/// malformed escape.
-pub(crate) fn percent_decode(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = text.bytes();
-    let mut decoded = Vec::new();
-    while let Some(byte) = bytes.next() {
-        let mut digit = || char::from(bytes.next()?).to_digit(16);
-        decoded.push(match byte {
-            b'+' => b' ',
-            b'%' => u8::try_from(digit()? << 4 | digit()?).ok()?,
-            byte => byte,
-        });
-    }
-
-    Some(decoded)
 }
 
 #[cfg(test)]
@@ -183,6 +165,7 @@ mod tests {
         };
         assert_eq!(search, expected);
 
+        assert_eq!(QueryString("key=5%25+5%").parameter_bytes("key").unwrap(), b"5% 5%");
         assert_eq!(QueryString("topic=t").record_search().unwrap().from, SearchStart::Newest);
 
         let long = format!("topic=t&text={}", "x".repeat(SEARCH_BYTES_MAX + 1));
@@ -191,7 +174,6 @@ mod tests {
             ("topic=t&offset=1e9", "offset must be a whole number"),
             ("topic=t&partition=99999999999", "partition must be"),
             ("topic=t&offset=1&time=1", "not both"),
-            ("topic=t&key=%f", "two hexadecimal digits"),
             ("topic=t&record=1&time=1", "leave out offset and time"),
             ("topic=t&text=%ff", "text must be UTF-8"),
             (long.as_str(), "at most 256 bytes"),
