@@ -3,7 +3,6 @@
 //! Redirects are not followed and no proxy is used, so requests go only to the configured address.
 
 use std::fmt;
-use std::io::Read;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -24,6 +23,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::error::Error;
+use crate::secret_text::read_value_file;
 
 /// The size limit of a fetched file or response body.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -284,19 +284,12 @@ async fn http_round_trip(
     round_trip.await
 }
 
-/// Reads a file of up to [`DOCUMENT_BYTES_MAX`] on a blocking thread.
+/// Reads a text file of up to [`DOCUMENT_BYTES_MAX`] on a blocking thread, and returns it as UTF-8.
 async fn read_file(path: PathBuf) -> Result<Bytes, String> {
-    let task = tokio::task::spawn_blocking(move || {
-        let mut bytes = Vec::new();
-        let file = std::fs::File::open(path)?;
-        // The extra byte reveals a file that exceeds the limit.
-        file.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-        std::io::Result::Ok(bytes)
-    });
-
-    let bytes = task.await.map_err(error_message)?.map_err(error_message)?;
-    if bytes.len() <= DOCUMENT_BYTES_MAX {
-        Ok(bytes.into())
+    let task = tokio::task::spawn_blocking(move || read_value_file(&path));
+    let text = task.await.map_err(error_message)?.map_err(error_message)?;
+    if text.len() <= DOCUMENT_BYTES_MAX {
+        Ok(text.into())
     } else {
         Err("length limit exceeded".into())
     }

@@ -105,8 +105,11 @@ async fn a_document_is_bounded_and_no_redirect_is_followed() {
     std::fs::write(&file, large).unwrap();
     assert!(url.fetch(None).await.unwrap_err().to_string().contains("limit"));
 
-    std::fs::write(&file, "a.b.c\n").unwrap();
-    assert_eq!(token_endpoint(url).fetch().await.unwrap().value.expose_secret(), "a.b.c");
+    for text in ["a.b.c\n", "\u{feff}a.b.c\r\n"] {
+        std::fs::write(&file, text).unwrap();
+        let token = token_endpoint(url.clone()).fetch().await.unwrap();
+        assert_eq!(token.value.expose_secret(), "a.b.c");
+    }
 }
 
 #[tokio::test]

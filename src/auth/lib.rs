@@ -1,8 +1,8 @@
 //! Authentication: both sides of each SASL mechanism, as state machines without I/O.
 //!
 //! A client runs a [`ClientLogin`] and a listener runs a [`ServerLogin`]. The caller transports
-//! their messages. Only [`DocumentUrl`], [`HttpEndpoint`], [`TokenEndpoint`], [`read_saved_text`]
-//! and [`read_small_file`] access files or the network. The crate stores no users, and never
+//! their messages. Only [`DocumentUrl`], [`HttpEndpoint`], [`TokenEndpoint`], [`read_text_file`]
+//! and [`read_value_file`] access files or the network. The crate stores no users, and never
 //! decides what a principal may do.
 
 mod bearer;
@@ -43,10 +43,10 @@ pub use jaas::{JaasConfig, LoginModule};
 pub use jwt::{TokenRules, TokenVerifier};
 pub use key_set::KeySet;
 pub use mechanism::SaslMechanism;
-pub use properties::{Property, parse_properties, read_as_latin1};
+pub use properties::{Property, parse_properties};
 pub use scram::NONCE_BYTES;
 pub use secrecy::{ExposeSecret, SecretSlice, SecretString};
-pub use secret_text::{describe_stray_characters, read_saved_text, read_small_file};
+pub use secret_text::{describe_stray_characters, read_text_file, read_value_file};
 pub use server::{CredentialCheck, CredentialVerifiers, ServerLogin, ServerStep};
 pub use token_endpoint::{AccessToken, TokenEndpoint};
 pub use users::{AuthenticatedUser, ConfiguredPasswords, UserStore};

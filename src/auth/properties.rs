@@ -54,12 +54,6 @@ pub fn parse_properties(text: &str) -> Vec<Property> {
     entries
 }
 
-/// Reinterprets the UTF-8 bytes of `text` as Latin-1, as Java does when it reads a properties file
-/// that was saved as UTF-8.
-pub fn read_as_latin1(text: &str) -> String {
-    text.bytes().map(char::from).collect()
-}
-
 /// Returns whether `line` is PEM text that belongs to `entry`, the part of a property that has been
 /// read so far.
 fn continues_pem(entry: &str, line: &str) -> bool {

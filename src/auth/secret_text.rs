@@ -10,11 +10,11 @@ use corelog_base::DecodedText;
 /// than 1 MiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Reads a file with settings, secrets or certificates like [`std::fs::read`], but with a limit.
+/// Reads and decodes a file with settings, secrets or certificates.
 ///
 /// # Errors
-/// If the file can't be read, or has 16 MiB or more.
-pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
+/// If the file can't be read, or has 16 MiB or more. `InvalidData` if it is not text.
+pub fn read_text_file(path: &Path) -> io::Result<DecodedText> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
 
@@ -22,18 +22,15 @@ pub fn read_small_file(path: &Path) -> io::Result<Vec<u8>> {
         let reason = format!("it is too large: it has {} MiB or more", FILE_BYTES_MAX >> 20);
         return Err(io::Error::other(reason));
     }
-    Ok(bytes)
+    Ok(DecodedText::decode(&bytes, path)?)
 }
 
-/// Reads a text file like [`read_small_file`], and accepts any editor's encoding and line endings.
+/// Reads a file that is one value, such as a password.
 ///
 /// # Errors
-/// If the file can't be read, is too large, or is not text.
-pub fn read_saved_text(path: &Path) -> io::Result<String> {
-    match DecodedText::decode(&read_small_file(path)?) {
-        Ok(saved) => Ok(saved.text),
-        Err(reason) => Err(io::Error::other(format!("it {reason}"))),
-    }
+/// Those of [`read_text_file`], and `InvalidData` if a line is not UTF-8.
+pub fn read_value_file(path: &Path) -> io::Result<String> {
+    Ok(read_text_file(path)?.into_value()?)
 }
 
 /// Returns a warning if a password or username has spaces or quotes at its ends, which are probably

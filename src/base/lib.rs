@@ -61,7 +61,7 @@ pub use offset_jump::{
 pub use principal::Principal;
 pub use random::{Random, entropy, fill_with_entropy};
 pub use spelling::nearest_name;
-pub use text::{BYTE_ORDER_MARK, DecodedText, TextDecoder, TextEncoding, TextError};
+pub use text::{DecodedText, TextError, quote_path};
 pub use time::{Monotonic, TimestampMs};
 pub use typed_request::{RequestEnum, TypedRequest};
 pub use units::{SettingUnit, UnitAmbiguity};

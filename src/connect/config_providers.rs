@@ -6,7 +6,7 @@ use std::path::Path;
 use corelog_auth::{Property, parse_properties};
 
 use crate::SecurityError;
-use crate::properties::read_text;
+use crate::properties::{file_error, read_text};
 
 /// Replaces each `${NAME:…}` whose NAME the file declares in `config.providers.NAME.class`. Other
 /// text is unchanged.
@@ -53,12 +53,16 @@ fn resolve_reference(class: &str, reference: &str) -> Result<String, SecurityErr
                 SecurityError::new(format!("the environment variable {reference} is not set"))
             }),
         (Some("FileConfigProvider"), Some((path, key))) => {
-            let entries = parse_properties(&read_text(Path::new(path))?);
-            let value = last_value(&entries, key).map(str::to_owned);
-            value.ok_or_else(|| SecurityError::new(format!("{path} has no key '{key}'")))
+            let file = read_text(Path::new(path))?;
+            let entry = parse_properties(&file.text).into_iter().rfind(|entry| entry.name == key);
+            let entry =
+                entry.ok_or_else(|| SecurityError::new(format!("{path} has no key '{key}'")))?;
+            let checked = file.check_value(&entry.value, entry.line);
+            checked.map(|()| entry.value).map_err(|error| file_error(Path::new(path), error))
         }
         (Some("DirectoryConfigProvider"), Some((directory, name))) => {
-            let text = read_text(&Path::new(directory).join(name))?;
+            let path = Path::new(directory).join(name);
+            let text = read_text(&path)?.into_value().map_err(|error| file_error(&path, error))?;
             Ok(text.trim_end_matches('\n').to_owned())
         }
         _ => Err(SecurityError::new(format!(

@@ -1,11 +1,10 @@
 //! The SASL credentials of a client, as read from its properties.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use corelog_auth::{
     ClientCredentials, ClientLogin, ExposeSecret, JaasConfig, LoginModule, SaslMechanism,
-    ScramHash, describe_stray_characters, read_as_latin1,
+    ScramHash, describe_stray_characters,
 };
 
 use crate::properties::read_secret;
@@ -21,15 +20,6 @@ pub struct Login(CredentialSource);
 enum CredentialSource {
     /// A user and password for PLAIN or SCRAM.
     Password(ClientCredentials),
-    /// A JAAS line with non-ASCII characters, which Java would read as Latin-1. Only a login shows
-    /// which decoding the broker expects.
-    AmbiguousEncoding {
-        as_written: ClientCredentials,
-        /// The credentials as Java reads them from a UTF-8 file.
-        as_latin1: ClientCredentials,
-        /// Whether a broker has accepted the Latin-1 form, which is used from then on.
-        uses_latin1: AtomicBool,
-    },
     /// Tokens for OAUTHBEARER.
     Tokens(Box<TokenProvider>),
 }
@@ -64,89 +54,45 @@ impl Login {
             ));
         };
 
-        let build = |decode: fn(&str) -> String| {
-            let user = decode(&user);
-            let password = decode(password.expose_secret()).into();
-            match hash {
-                Some(hash) => ClientCredentials::Scram { hash, user, password },
-                None => ClientCredentials::Plain { user, password },
-            }
-        };
-
-        let is_from_jaas =
-            properties.get_any(&["sasl.username", "sasl.password", "sasl.password.file"]).is_none();
-        let is_ascii = user.is_ascii() && password.expose_secret().is_ascii();
-        Ok(Self(if is_from_jaas && !is_ascii {
-            CredentialSource::AmbiguousEncoding {
-                as_written: build(str::to_owned),
-                as_latin1: build(read_as_latin1),
-                uses_latin1: AtomicBool::new(false),
-            }
-        } else {
-            CredentialSource::Password(build(str::to_owned))
-        }))
+        Ok(Self(CredentialSource::Password(match hash {
+            Some(hash) => ClientCredentials::Scram { hash, user, password },
+            None => ClientCredentials::Plain { user, password },
+        })))
     }
 
-    /// Returns the login as Java would decode it, if that differs and is not in use yet.
-    pub(crate) fn latin1_fallback(&self) -> Option<Self> {
-        match &self.0 {
-            CredentialSource::AmbiguousEncoding { as_latin1, uses_latin1, .. }
-                if !uses_latin1.load(Ordering::Relaxed) =>
-            {
-                Some(Self(CredentialSource::Password(as_latin1.clone())))
-            }
-            _ => None,
-        }
-    }
-
-    /// Uses [`Login::latin1_fallback`] for all further logins, after a broker has accepted it.
-    pub(crate) fn switch_to_latin1(&self) {
-        if let CredentialSource::AmbiguousEncoding { uses_latin1, .. } = &self.0 {
-            uses_latin1.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Describes stray characters in the user or password, as the likely cause of a rejected login.
+    /// Describes the likely cause of a rejected login: stray characters in the user or password, or
+    /// characters that Java reads differently.
     pub(crate) fn credentials_warning(&self) -> Option<String> {
-        let (CredentialSource::Password(as_written)
-        | CredentialSource::AmbiguousEncoding { as_written, .. }) = &self.0
-        else {
-            return None;
-        };
-        let (ClientCredentials::Plain { user, password }
-        | ClientCredentials::Scram { user, password, .. }) = as_written
-        else {
-            return None;
-        };
+        const BEYOND_ASCII: &str = "has characters beyond ASCII, which are sent as UTF-8; if Java's \
+            tools have set it from a file, set it again";
 
-        let fields = [("user's name", user.as_str()), ("password", password.expose_secret())];
-        fields.iter().find_map(|(label, text)| {
+        let (user, password) = self.user_and_password()?;
+        let fields = [("user's name", user), ("password", password)];
+        let stray = fields.iter().find_map(|(label, text)| {
             Some(format!("the {label} {}", describe_stray_characters(text)?))
-        })
+        });
+        stray.or_else(|| (!password.is_ascii()).then(|| format!("the password {BEYOND_ASCII}")))
     }
 
-    /// Returns the user name as written. `None` for a token, which only the broker parses.
+    /// Returns the user name. `None` for a token, which only the broker parses.
     pub fn user(&self) -> Option<&str> {
-        let (CredentialSource::Password(as_written)
-        | CredentialSource::AmbiguousEncoding { as_written, .. }) = &self.0
-        else {
-            return None;
-        };
-        match as_written {
-            ClientCredentials::Plain { user, .. } | ClientCredentials::Scram { user, .. } => {
-                Some(user)
-            }
-            ClientCredentials::Bearer { .. } => None,
+        self.user_and_password().map(|(user, _)| user)
+    }
+
+    fn user_and_password(&self) -> Option<(&str, &str)> {
+        match &self.0 {
+            CredentialSource::Password(
+                ClientCredentials::Plain { user, password }
+                | ClientCredentials::Scram { user, password, .. },
+            ) => Some((user, password.expose_secret())),
+            _ => None,
         }
     }
 
     /// Returns the name of the SASL mechanism, such as `SCRAM-SHA-512`.
     pub fn mechanism(&self) -> &'static str {
         match &self.0 {
-            CredentialSource::Password(as_written)
-            | CredentialSource::AmbiguousEncoding { as_written, .. } => {
-                as_written.mechanism().name()
-            }
+            CredentialSource::Password(credentials) => credentials.mechanism().name(),
             CredentialSource::Tokens(_) => SaslMechanism::OAuthBearer.name(),
         }
     }
@@ -172,13 +118,7 @@ impl Login {
     /// If no token can be obtained.
     pub async fn credentials(&self) -> Result<ClientCredentials, corelog_auth::Error> {
         Ok(match &self.0 {
-            CredentialSource::AmbiguousEncoding { as_latin1, uses_latin1, .. }
-                if uses_latin1.load(Ordering::Relaxed) =>
-            {
-                as_latin1.clone()
-            }
-            CredentialSource::Password(as_written)
-            | CredentialSource::AmbiguousEncoding { as_written, .. } => as_written.clone(),
+            CredentialSource::Password(credentials) => credentials.clone(),
             CredentialSource::Tokens(tokens) => tokens.credentials().await?,
         })
     }

@@ -1,12 +1,13 @@
 //! Kafka's `client.properties`, as Java's clients and kcat read it.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
 use corelog_auth::{ExposeSecret, Property, SecretString, parse_properties};
-use corelog_base::DecodedText;
+use corelog_base::{DecodedText, TextError};
 
 use crate::{SecurityError, config_providers, keys};
 
@@ -23,16 +24,16 @@ impl Properties {
         Self::default()
     }
 
-    /// Reads a file in UTF-8, UTF-16 or Latin-1. A relative path in it is looked up beside the file
-    /// first, and then in the working directory.
+    /// Reads a file in UTF-8, or in UTF-16 with a byte order mark. A relative path in it is looked
+    /// up beside the file first, and then in the working directory.
     ///
     /// # Errors
-    /// If it can't be read, or has a misspelt security key.
+    /// If it can't be read, or has a misspelt security key or a value that is not UTF-8.
     pub fn read(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
-        let parsed = Self::parse(&read_text(path)?);
-        let mut settings =
-            parsed.map_err(|error| SecurityError::new(format!("{}: {error}", path.display())))?;
+        let file = read_text(path)?;
+        let parsed = Self::parse_checked(&file.text, &|value, line| file.check_value(value, line));
+        let mut settings = parsed.map_err(|error| file_error(path, error))?;
 
         for (_, value) in settings.0.iter_mut().filter(|(key, _)| keys::is_path_key(key)) {
             let sibling = path.with_file_name(value.expose_secret());
@@ -48,6 +49,15 @@ impl Properties {
     /// # Errors
     /// If a security key is misspelt, or a placeholder has no value.
     pub fn parse(text: &str) -> Result<Self, SecurityError> {
+        Self::parse_checked(text, &|_, _| Ok(()))
+    }
+
+    /// Parses the text of a file, and passes each key and each used value to `check`, with its
+    /// line.
+    fn parse_checked(
+        text: &str,
+        check: &dyn Fn(&str, usize) -> Result<(), TextError>,
+    ) -> Result<Self, SecurityError> {
         let entries = parse_properties(text);
         let is_librdkafka = |entry: &Property| keys::LIBRDKAFKA_KEYS.contains(&entry.name.as_str());
         let is_for_kcat = entries.iter().any(is_librdkafka);
@@ -56,6 +66,9 @@ impl Properties {
         let mut lines = (1..).zip(text.lines());
         for entry in &entries {
             let key = entry.name.as_str();
+            let check =
+                |text| check(text, entry.line).map_err(|e| SecurityError::new(e.to_string()));
+            check(key)?;
             if !keys::is_supported(key) {
                 check_unsupported_key(entry)?;
                 continue;
@@ -75,6 +88,7 @@ impl Properties {
                 _ => &entry.value,
             };
 
+            check(value)?;
             match config_providers::resolve_placeholders(value, &entries) {
                 // A client that uses no registry must not fail because of these keys.
                 Err(_) if keys::REGISTRY_KEYS.contains(&key) => settings.set(key, value),
@@ -193,8 +207,8 @@ fn check_unsupported_key(entry: &Property) -> Result<(), SecurityError> {
     }
 }
 
-/// Reads a file of less than 1 MiB as UTF-8, UTF-16 or Latin-1.
-pub(crate) fn read_text(path: &Path) -> Result<String, SecurityError> {
+/// Reads and decodes a file of less than 1 MiB.
+pub(crate) fn read_text(path: &Path) -> Result<DecodedText, SecurityError> {
     let failed = |message: String| SecurityError::new(format!("{} {message}", path.display()));
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
@@ -203,16 +217,18 @@ pub(crate) fn read_text(path: &Path) -> Result<String, SecurityError> {
     if bytes.len() as u64 == FILE_BYTES_MAX {
         return Err(failed("is too large: it has 1 MiB or more".to_owned()));
     }
-    let saved = DecodedText::decode(&bytes).map_err(|error| failed(error.to_string()))?;
-    Ok(saved.text)
+    DecodedText::decode(&bytes, path).map_err(|error| file_error(path, error))
+}
+
+/// Creates an error about the content of a file.
+pub(crate) fn file_error(path: &Path, reason: impl Display) -> SecurityError {
+    SecurityError::new(format!("{}: {reason}", path.display()))
 }
 
 /// Reads the first line of a file, without its line ending. Fails if that line is empty.
 pub(crate) fn read_secret(path: &Path) -> Result<SecretString, SecurityError> {
-    match read_text(path)?.lines().next() {
-        None | Some("") => {
-            Err(SecurityError::new(format!("the first line of {} is empty", path.display())))
-        }
-        Some(line) => Ok(line.into()),
+    match read_text(path)?.first_line().map_err(|error| file_error(path, error))? {
+        "" => Err(SecurityError::new(format!("the first line of {} is empty", path.display()))),
+        line => Ok(line.into()),
     }
 }

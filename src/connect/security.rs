@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use corelog_tls::Protocol;
 
-use crate::{Login, Mismatch, Properties, SecurityError, Tls};
+use crate::{Login, Properties, SecurityError, Tls};
 
 /// The TLS and SASL configuration of a client. The default has neither. Clones share keys and
 /// tokens.
@@ -50,32 +50,6 @@ impl Security {
         let login = protocol.has_sasl().then(|| Login::from_properties(properties));
         let tls = protocol.has_tls().then(|| Tls::from_properties(properties));
         Ok(Self { login: login.transpose()?.map(Arc::new), tls: tls.transpose()?.map(Arc::new) })
-    }
-
-    /// Opens a connection by calling `open`, and retries once if the password's encoding is
-    /// ambiguous.
-    ///
-    /// Java reads a file as Latin-1, so a non-ASCII password in a JAAS line has a second decoding.
-    /// That one is tried if the first is rejected, and stays in use once it has succeeded.
-    ///
-    /// # Errors
-    /// If `open` fails. `mismatch` extracts from such an error whether the credentials were
-    /// rejected.
-    pub async fn open<T, E, F: Future<Output = Result<T, E>>>(
-        &self,
-        open: impl Fn(Self) -> F,
-        mismatch: fn(&E) -> Option<Mismatch>,
-    ) -> Result<T, E> {
-        let fallback = self.login().and_then(|login| Some((login, login.latin1_fallback()?)));
-        let (login, as_latin1) = match (open(self.clone()).await, fallback) {
-            (Err(error), Some(fallback)) if mismatch(&error) == Some(Mismatch::Credentials) => {
-                fallback
-            }
-            (outcome, _) => return outcome,
-        };
-
-        let fallback = Self { tls: self.tls.clone(), login: Some(Arc::new(as_latin1)) };
-        open(fallback).await.inspect(|_| login.switch_to_latin1())
     }
 
     /// Returns the effective `security.protocol`.

@@ -157,3 +157,29 @@ fn a_session_is_renewed_before_it_ends() {
     assert_eq!(reauth_delay(1_000_000), Some(Duration::from_secs(850)));
     assert_eq!(reauth_delay(5), Some(Duration::from_millis(1100)));
 }
+
+#[test]
+fn latin_1_is_refused_in_a_used_value_and_nowhere_else() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("client.properties");
+    let read = |bytes: &[u8]| {
+        fs::write(&path, bytes).unwrap();
+        Properties::read(&path).map_err(|error| error.to_string())
+    };
+
+    let settings = read(b"# B\xFCro\ngroup.id=B\xFCro\nsasl.password=K\xC3\xB6ln\n").unwrap();
+    assert_eq!(settings.get("sasl.password"), Some("Köln"));
+
+    let secrets = dir.path().join("secrets");
+    fs::write(&secrets, b"# B\xFCro\npassword=hunter\xF6\n").unwrap();
+    let provider = "config.providers.f.class=FileConfigProvider";
+    let provided = format!("{provider}\nsasl.password=${{f:{}:password}}", secrets.display());
+    for (bytes, expected) in [
+        (&b"\nsasl.password=hunter\xF6"[..], "client.properties: line 2 is not UTF-8"),
+        (b"security.protocol\xA0=SSL", "client.properties: line 1 is not UTF-8"),
+        (provided.as_bytes(), "secrets: line 2 is not UTF-8"),
+    ] {
+        let error = read(bytes).unwrap_err();
+        assert!(error.contains(expected) && !error.contains("hunter"), "{error}");
+    }
+}

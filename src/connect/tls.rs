@@ -140,7 +140,8 @@ fn read_certificate_dir(directory: &Path) -> Result<String, SecurityError> {
     })?;
 
     let paths = entries.flatten().map(|entry| entry.path());
-    let texts = paths.filter(|path| path.is_file()).filter_map(|path| read_text(&path).ok());
-    let certificates = texts.filter(|text| text.contains("BEGIN CERTIFICATE"));
+    let files = paths.filter(|path| path.is_file()).filter_map(|path| read_text(&path).ok());
+    let certificates =
+        files.map(|file| file.text).filter(|text| text.contains("BEGIN CERTIFICATE"));
     Ok(certificates.map(|text| text + "\n").collect())
 }

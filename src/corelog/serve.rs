@@ -21,7 +21,7 @@ const READ_ATTEMPTS_MAX: u32 = 3;
 #[command(after_help = settings_help())]
 pub(crate) struct ServeArgs {
     /// Settings in TOML (the keys below, and Kafka's broker configurations in the section broker),
-    /// or a Kafka server.properties.
+    /// or Kafka's format if the name ends with .properties.
     #[arg(long, value_name = "FILE", env = "CORELOG_CONFIG")]
     config: Option<PathBuf>,
     #[command(flatten)]

@@ -34,6 +34,7 @@ mod process;
 mod registry_listener;
 mod security;
 mod server;
+mod text_check;
 
 pub use config::{
     CoreChoice, ExplainedSetting, LatencyChoice, NativeListen, NodeSettings, PeerName,
@@ -64,3 +65,4 @@ pub use security::{
     stored_feature_level,
 };
 pub use server::Server;
+pub use text_check::{check_jaas_passwords, check_secret_files};

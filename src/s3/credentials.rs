@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::dialer::{AddressPolicy, Dialer};
 use crate::failure::HttpFailure;
-use crate::key_file::read_key_file;
+use crate::key_file::{check_key_file, read_key_file};
 use crate::settings::{CredentialSource, S3Settings, SOURCE_NAMES};
 use crate::transport::HttpTransport;
 
@@ -156,6 +156,22 @@ impl Credentials {
 
     fn error(&self, kind: ErrorKind, reason: &str) -> Error {
         Error::new(kind, format!("cannot get credentials from {}: {reason}", self.source_name()))
+    }
+}
+
+impl S3Settings {
+    /// Checks the content of the key file, if there is one that this process can read.
+    ///
+    /// # Errors
+    /// The file's name, the reason why it yields no keys, and the remedy.
+    pub fn check_key_file(&self) -> Result<(), String> {
+        let Some(CredentialSource::File(path)) = &self.credentials else {
+            return Ok(());
+        };
+
+        let profile = AwsVariables::from_process().get("AWS_PROFILE");
+        let checked = check_key_file(path, profile.as_deref());
+        checked.map_err(|reason| format!("{}: {reason}", path.display()))
     }
 }
 

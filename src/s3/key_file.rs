@@ -1,12 +1,13 @@
-//! Reads keys from a file: AWS's `credentials`, a list of environment variables, or the CSV, JSON
-//! or text that a store hands out. No error quotes the file's content.
+//! Reads keys from a file, whose ending decides the format: `.json`, `.csv`, or else INI, which is
+//! both AWS's `credentials` and a list of `NAME=VALUE`. No error quotes the file's content.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 
-use corelog_base::DecodedText;
+use configparser::ini::Ini;
+use corelog_base::{DecodedText, quote_path};
 use object_store::aws::AwsCredential;
 use serde_json::Value;
 
@@ -14,8 +15,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const DEFAULT_PROFILE: &str = "default";
 /// The profile of the fields that are under no heading.
 const UNNAMED_PROFILE: &str = "";
-/// The words with which shells and YAML lists begin an assignment.
-const ASSIGNMENT_PREFIXES: [&str; 5] = ["export ", "declare -x ", "set ", "$env:", "- "];
+/// The parser for each ending. The first one also reads files with any other ending.
+const FORMATS: [(&str, Parser); 3] = [("ini", parse_ini), ("json", parse_json), ("csv", parse_csv)];
 
 /// The values of a file that are used.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,30 +26,58 @@ enum KeyField {
     SessionToken,
 }
 
-type Fields<'a> = BTreeMap<KeyField, &'a str>;
+type Fields = BTreeMap<KeyField, String>;
 /// The fields under each heading, including the headings that have none.
-type Profiles<'a> = BTreeMap<&'a str, Fields<'a>>;
+type Profiles = BTreeMap<String, Fields>;
+type Parser = fn(&DecodedText) -> Result<Profiles, String>;
 
 /// Reads the keys of `profile`. Without that name, it takes the default profile or the only one.
 pub(crate) fn read_key_file(path: &Path, profile: Option<&str>) -> Result<AwsCredential, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| format!("cannot read the file: {error}"))?;
-    parse_key_file(&bytes, profile)
+    let bytes = read_bytes(path).map_err(|error| format!("cannot read the file: {error}"))?;
+    parse_key_file(&bytes, path, profile)
 }
 
-fn parse_key_file(bytes: &[u8], profile: Option<&str>) -> Result<AwsCredential, String> {
-    let text = DecodedText::decode(bytes).map_err(|reason| format!("the file {reason}"))?.text;
-    let json = serde_json::from_str(&text);
-    let mut profiles = Profiles::new();
-    match &json {
-        Ok(document) => collect_json_profiles(UNNAMED_PROFILE, document, &mut profiles),
-        Err(_) => profiles = parse_csv(&text).unwrap_or_else(|| parse_assignments(&text)),
+/// Checks the content of a key file. A file that can't be read passes.
+pub(crate) fn check_key_file(path: &Path, profile: Option<&str>) -> Result<(), String> {
+    read_bytes(path).map_or(Ok(()), |bytes| parse_key_file(&bytes, path, profile).map(drop))
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn parse_key_file(
+    bytes: &[u8],
+    path: &Path,
+    profile: Option<&str>,
+) -> Result<AwsCredential, String> {
+    let file = DecodedText::decode(bytes, path).map_err(|error| error.to_string())?;
+    let keys = |parse: Parser| credential(&file, select_profile(parse(&file)?, profile)?);
+
+    let ending = path.extension().unwrap_or_default();
+    let format = FORMATS.into_iter().find(|(known, _)| ending.eq_ignore_ascii_case(known));
+    let (_, parse) = format.unwrap_or(FORMATS[0]);
+
+    // The other formats are tried only to name the remedy.
+    keys(parse).map_err(|reason| match FORMATS.into_iter().find(|(_, other)| keys(*other).is_ok()) {
+        Some((ending, _)) => format!(
+            "the file needs the ending .{ending} for its format. Give its new name after you have \
+             run: mv {old} {old}.{ending}",
+            old = quote_path(path)
+        ),
+        None => reason,
+    })
+}
+
+/// Builds the keys from the fields of a profile.
+fn credential(file: &DecodedText, mut fields: Fields) -> Result<AwsCredential, String> {
+    for value in fields.values() {
+        file.check_value(value, line_of(file, value)).map_err(|error| error.to_string())?;
     }
 
-    let fields = select_profile(profiles, profile)?;
-    let value =
-        |field| fields.get(&field).filter(|value| !value.is_empty()).map(ToString::to_string);
+    let mut value = |field| fields.remove(&field).filter(|value| !value.is_empty());
     Ok(AwsCredential {
         key_id: value(KeyField::AccessKey).ok_or("the file needs a line aws_access_key_id = …")?,
         secret_key: value(KeyField::SecretKey)
@@ -57,12 +86,16 @@ fn parse_key_file(bytes: &[u8], profile: Option<&str>) -> Result<AwsCredential, 
     })
 }
 
+/// Returns the number of the line that has `value`, because the parsers report no positions. For a
+/// value with escapes, that is the first line that is not UTF-8.
+fn line_of(file: &DecodedText, value: &str) -> usize {
+    let position = file.text.rfind(value).or_else(|| file.text.find(char::REPLACEMENT_CHARACTER));
+    file.line_at(position.unwrap_or(0))
+}
+
 /// Returns the fields of the `chosen` profile. Another profile never stands in for it, because that
 /// may belong to another account.
-fn select_profile<'a>(
-    mut profiles: Profiles<'a>,
-    chosen: Option<&str>,
-) -> Result<Fields<'a>, String> {
+fn select_profile(mut profiles: Profiles, chosen: Option<&str>) -> Result<Fields, String> {
     let name = chosen.unwrap_or(DEFAULT_PROFILE);
     let has_heading = profiles.contains_key(name);
     profiles.retain(|_, fields| !fields.is_empty());
@@ -83,113 +116,105 @@ fn select_profile<'a>(
     ))
 }
 
+/// Parses JSON, in which each object with keys is a profile.
+fn parse_json(file: &DecodedText) -> Result<Profiles, String> {
+    let document = serde_json::from_str(&file.text);
+    let document = document.map_err(|error| format!("line {} is not JSON", error.line()))?;
+
+    let mut profiles = Profiles::new();
+    collect_json_profiles(UNNAMED_PROFILE, &document, &mut profiles);
+    Ok(profiles)
+}
+
 /// Adds each JSON object with keys as a profile, under the `name` that it has in its parent. The
 /// JSON parser limits the depth.
-fn collect_json_profiles<'a>(name: &'a str, value: &'a Value, profiles: &mut Profiles<'a>) {
+fn collect_json_profiles(name: &str, value: &Value, profiles: &mut Profiles) {
     for element in value.as_array().into_iter().flatten() {
         collect_json_profiles(name, element, profiles);
     }
 
     let mut fields = Fields::new();
     for (member_name, member) in value.as_object().into_iter().flatten() {
-        fields.extend(field_named(member_name).zip(member.as_str().map(str::trim)));
+        fields.extend(field_named(member_name).zip(member.as_str().map(|text| text.trim().into())));
         collect_json_profiles(member_name, member, profiles);
     }
     if fields.get(&KeyField::AccessKey).is_some_and(|key| !key.is_empty()) {
         // AWS's and Ceph's tools wrap their output in these members.
         let is_wrapper = ["AccessKey", "Credentials", "keys"].contains(&name);
-        profiles.insert(if is_wrapper { UNNAMED_PROFILE } else { name }, fields);
+        profiles.insert(if is_wrapper { UNNAMED_PROFILE } else { name }.to_owned(), fields);
     }
 }
 
-/// Parses a heading and one row. Returns `None` unless a heading names both keys.
-fn parse_csv(text: &str) -> Option<Profiles<'_>> {
-    [',', ';', '\t', '|'].into_iter().find_map(|separator| {
-        let mut lines = text
-            .lines()
-            .filter(|line| !line.starts_with('#') && line.contains(char::is_alphanumeric));
-        let heading =
-            lines.find(|line| line.split(separator).filter_map(field_named).count() > 1)?;
+/// Parses the heading that names both keys, and the first row after it that has a value.
+fn parse_csv(file: &DecodedText) -> Result<Profiles, String> {
+    let mut options = csv::ReaderBuilder::new();
+    options.has_headers(false).flexible(true).comment(Some(b'#')).trim(csv::Trim::All);
+    let records = options.from_reader(file.text.as_bytes()).into_records().map_while(Result::ok);
+    let mut rows = records.filter(|row| row.iter().any(|cell| !cell.is_empty()));
 
-        let columns = heading.split(separator).zip(lines.next()?.split(separator));
-        let fields =
-            columns.filter_map(|(name, value)| Some((field_named(name)?, split_value(value).0)));
-        let mut profiles = Profiles::new();
-        profiles.entry(UNNAMED_PROFILE).or_default().extend(fields);
-        Some(profiles)
-    })
+    let heading = rows.find(|row| row.iter().filter_map(field_named).count() > 1);
+    let (heading, row) = heading.zip(rows.next()).ok_or(
+        "the file needs the heading Access key ID,Secret access key and a row, both with commas",
+    )?;
+
+    let columns = heading.iter().zip(&row);
+    let fields = columns.filter_map(|(name, value)| Some((field_named(name)?, value.to_owned())));
+    Ok(Profiles::from([(UNNAMED_PROFILE.to_owned(), fields.collect())]))
 }
 
-/// Parses lines with one or more `NAME = VALUE`, under optional `[PROFILE]` headings.
-fn parse_assignments(text: &str) -> Profiles<'_> {
+/// Parses lines of `NAME = VALUE` or `NAME: VALUE`, under optional `[PROFILE]` headings.
+fn parse_ini(file: &DecodedText) -> Result<Profiles, String> {
+    let mut ini = Ini::new_cs();
+    ini.set_default_section(UNNAMED_PROFILE);
+    // Garage's output has titles between `====`.
+    ini.set_comment_symbols(&['#', ';', '=']);
+    // The library would cut a secret at any of these symbols.
+    ini.set_inline_comment_symbols(Some(&[]));
+
     let mut profiles = Profiles::new();
-    let mut profile = UNNAMED_PROFILE;
-    for mut line in text.lines().map(str::trim).filter(|line| !line.starts_with(';')) {
-        if let Some((heading, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            profile = heading.trim().trim_start_matches("profile ").trim();
-        }
+    for (heading, entries) in ini.read(file.text.clone())? {
+        let profile = heading.trim_start_matches("profile ").trim();
+        let fields = profiles.entry(profile.to_owned()).or_default();
+        for (name, text) in entries {
+            let field = field_named(name.trim_start_matches("export "));
+            let Some((field, text)) = field.zip(text) else {
+                continue;
+            };
 
-        let fields = profiles.entry(profile).or_default();
-        while let Some((name, rest)) = split_name(line) {
-            let (value, rest) = split_value(rest);
-            fields.extend(field_named(name).map(|field| (field, value)));
-            line = rest;
+            let value = ini_value(&text).ok_or_else(|| {
+                let line = line_of(file, &text);
+                format!(
+                    "line {line} has more than NAME=VALUE: split it, or put the value in quotes"
+                )
+            })?;
+            // The library doesn't keep the order, so neither name can override the other.
+            if fields.insert(field, value.to_owned()).is_some_and(|other| other != value) {
+                return Err("the file has one key under two names: remove one of them".into());
+            }
         }
     }
-    profiles
+    Ok(profiles)
 }
 
-/// Returns the name of the assignment with which `text` begins, and the text after its `=` or `:`.
-/// Returns `None` for a comment.
-fn split_name(text: &str) -> Option<(&str, &str)> {
-    let text = text.trim_start_matches([' ', '\t', ';', '&', ',', '{']);
-    let without_prefix = ASSIGNMENT_PREFIXES.into_iter().find_map(|prefix| {
-        let (start, rest) = text.split_at_checked(prefix.len())?;
-        start.eq_ignore_ascii_case(prefix).then_some(rest)
-    });
-
-    let assignment = without_prefix.unwrap_or(text).split_once(['=', ':']);
-    assignment.filter(|(name, _)| !name.contains(['#', '/']))
-}
-
-/// Returns the value with which `text` begins, and any further assignments. A secret may have
-/// spaces and semicolons, so without quotes only a comment or a known name ends it.
-fn split_value(text: &str) -> (&str, &str) {
-    let text = text.trim();
+/// Returns a value without its quotes and its comment. Returns `None` if a shell's further
+/// assignment or separator follows, which must not become a part of a key.
+fn ini_value(text: &str) -> Option<&str> {
     let quoted =
         ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.split_once(quote));
     if let Some((value, rest)) = quoted {
-        return (value.trim(), if is_comment(rest) { "" } else { rest });
+        let rest = rest.split('#').next().unwrap_or_default();
+        return (!rest.contains('=')).then_some(value.trim());
     }
 
-    for (position, _) in text.match_indices([' ', '\t', ';']) {
-        let (value, rest) = text.split_at(position);
-        if is_comment(rest) || matches!(rest.trim(), ";" | "\\") {
-            return (value.trim_end_matches(';'), "");
-        }
-
-        let is_known =
-            |(name, _): (&str, _)| name.starts_with("AWS_") || field_named(name).is_some();
-        if is_export(rest) || split_name(rest).is_some_and(is_known) {
-            return (value, rest);
-        }
-    }
-    (text, "")
-}
-
-/// Returns whether the text after a value is a comment.
-fn is_comment(rest: &str) -> bool {
-    rest.starts_with([' ', '\t']) && rest.trim_start().starts_with(['#', ';']) && !is_export(rest)
-}
-
-/// Returns whether the text after a value is a shell's next command `export`.
-fn is_export(rest: &str) -> bool {
-    rest.trim_start_matches([' ', '\t', ';', '&']).starts_with("export ")
+    let comment = [" #", "\t#", " ;", "\t;"].into_iter().filter_map(|start| text.find(start)).min();
+    let value = text[..comment.unwrap_or(text.len())].trim_end();
+    let has_assignment = value.split([' ', '\t', ';']).skip(1).any(|word| word.contains('='));
+    (!has_assignment && !value.ends_with(';') && !value.ends_with(" \\")).then_some(value)
 }
 
 /// Recognizes the names that AWS's tools, MinIO, Garage, Ceph, rclone and s3cmd use.
 fn field_named(name: &str) -> Option<KeyField> {
-    let is_ignored = |c: char| c.is_whitespace() || "_-\"'".contains(c);
+    let is_ignored = |c: char| c.is_whitespace() || "_-".contains(c);
     let name = name.to_ascii_lowercase().replace(is_ignored, "");
     match name.trim_start_matches("aws") {
         "accesskeyid" | "accesskey" | "keyid" => Some(KeyField::AccessKey),
@@ -206,30 +231,47 @@ mod tests {
     const TWO_PROFILES: &str =
         "[a]\naccess_key=x\nsecret_key=y\n[profile b]\naccess_key=ID\nsecret_key=z";
 
+    fn parse(name: &str, bytes: &[u8], profile: Option<&str>) -> Result<AwsCredential, String> {
+        parse_key_file(bytes, Path::new(name), profile)
+    }
+
     #[test]
     fn a_file_is_read_as_people_save_it() {
-        for text in [
-            "[default]\naws_access_key_id = ID\naws_secret_access_key = s/+#=\nregion = r\n",
-            "[default]\naccess_key=ID\nsecret_key=s/+#=\n[b]\naccess_key=x\naws_session_token=t",
-            "[store]\ntype = s3\naccess_key_id = ID ; new\nsecret_access_key = s/+#=  # new\n",
-            "AWS_ACCESS_KEY_ID=ID\nAWS_SECRET_ACCESS_KEY=s/+#=\n# AWS_ACCESS_KEY_ID=old\nAWS_SESSION_TOKEN=",
-            "export AWS_ACCESS_KEY_ID=\"ID\"\n\n  export AWS_SECRET_ACCESS_KEY='s/+#=' # new\n",
-            r#"{"url":"http://a.test","accessKey":"ID","secretKey":"s\/+#=","api":"s3v4"}"#,
-            r#"{"keys": [{"user": "u", "access_key": "ID", "secret_key": "s/+#="}]}"#,
-            "Key name: mine\nKey ID: ID\nSecret key: s/+#=\nCan create buckets: false\n",
-            "export AWS_ACCESS_KEY_ID=ID AWS_SECRET_ACCESS_KEY=s/+#= AWS_REGION=r",
-            "export AWS_ACCESS_KEY_ID='ID'; export AWS_SECRET_ACCESS_KEY=s/+#=;",
-            "export A=b && export AWS_ACCESS_KEY_ID=ID \\\n AWS_SECRET_ACCESS_KEY=s/+#=",
-            "access_key=ID;secret_key=s/+#= # secret_key=old\n; a=b secret_key=old",
-            "$Env:AWS_ACCESS_KEY_ID=\"ID\"\nSET AWS_SECRET_ACCESS_KEY=s/+#=",
-            "Keys\n\nAccess key ID;Secret access key\n;\nID;s/+#=\n",
-            "Access key ID,Secret access key\nID,s/+#=\n",
-            "{\n \"AccessKeyId\": \"ID\",\n \"SecretAccessKey\": \"s/+#=\"\n}",
+        for (name, text) in [
+            ("k", "[default]\naws_access_key_id = ID\naws_secret_access_key = s/+#=\nregion = r\n"),
+            (
+                "k",
+                "[default]\naccess_key=ID\nsecret_key=s/+#=\n[b]\naccess_key=x\naws_session_token=t",
+            ),
+            (
+                "k.conf",
+                "[store]\ntype = s3\naccess_key_id = ID ; new\nsecret_access_key = s/+#=  # new\n",
+            ),
+            (
+                "k.env",
+                "AWS_ACCESS_KEY_ID=ID\nAWS_SECRET_ACCESS_KEY=s/+#=\n# AWS_ACCESS_KEY_ID=old\nAWS_SESSION_TOKEN=",
+            ),
+            (
+                "k",
+                "export AWS_ACCESS_KEY_ID=\"ID\"\n\n  export AWS_SECRET_ACCESS_KEY='s/+#=' # new\n",
+            ),
+            (
+                "k",
+                "==== KEY ====\nKey name: mine\nKey ID: ID\nSecret key: s/+#=\nCan create buckets: false\n",
+            ),
+            (
+                "k.json",
+                r#"{"url":"http://a.test","accessKey":"ID","secretKey":"s\/+#=","api":"s3v4"}"#,
+            ),
+            ("k.json", r#"{"keys": [{"user": "u", "access_key": "ID", "secret_key": "s/+#="}]}"#),
+            ("k.JSON", "{\n \"AccessKeyId\": \"ID\",\n \"SecretAccessKey\": \"s/+#=\"\n}"),
+            ("k.csv", "Keys\n\nAccess key ID,Secret access key\n,\n\"ID\",s/+#=\n"),
+            ("k.csv", "Access key ID,Secret access key\nID,s/+#=\n"),
         ] {
             let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
             let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
             for bytes in [text.as_bytes(), windows.as_bytes(), &utf16] {
-                let keys = parse_key_file(bytes, None).expect(text);
+                let keys = parse(name, bytes, None).expect(text);
                 assert_eq!(
                     (&*keys.key_id, &*keys.secret_key, keys.token),
                     ("ID", "s/+#=", None),
@@ -238,7 +280,7 @@ mod tests {
             }
         }
 
-        assert_eq!(parse_key_file(TWO_PROFILES.as_bytes(), Some("b")).unwrap().key_id, "ID");
+        assert_eq!(parse("k", TWO_PROFILES.as_bytes(), Some("b")).unwrap().key_id, "ID");
     }
 
     #[test]
@@ -252,26 +294,45 @@ mod tests {
             ("", Some("b"), true),
         ] {
             let text = format!("{start}\naccess_key=x\nsecret_key=y");
-            assert_eq!(parse_key_file(text.as_bytes(), profile).is_ok(), is_used, "{start}");
+            assert_eq!(parse("k", text.as_bytes(), profile).is_ok(), is_used, "{start}");
         }
     }
 
     #[test]
     fn a_secret_keeps_its_separators_and_a_token_has_two_names() {
-        let text = b"access_key=x\nsecret_key=a b;C=d,e\naws_security_token=t";
-        let keys = parse_key_file(text, None).unwrap();
+        let text = b"access_key=x\nsecret_key='a b;C=d,e'\naws_security_token=t";
+        let keys = parse("k", text, None).unwrap();
         assert_eq!((&*keys.secret_key, keys.token.as_deref()), ("a b;C=d,e", Some("t")));
     }
 
     #[test]
-    fn an_error_names_what_is_missing_and_quotes_nothing() {
-        for (text, expected) in [
-            ("", "aws_access_key_id"),
-            ("ID:hunter2", "aws_access_key_id"),
-            ("access_key=ID\naws_secret=hunter2", "aws_secret_access_key"),
-            (TWO_PROFILES, "AWS_PROFILE"),
-        ] {
-            let error = parse_key_file(text.as_bytes(), None).unwrap_err();
+    fn latin_1_in_a_comment_changes_no_key() {
+        let text = b"# B\xFCro\naccess_key=x ; B\xFCro\nsecret_key=K\xC3\xB6 ln";
+        let keys = parse("k", text, None).unwrap();
+        assert_eq!((&*keys.key_id, &*keys.secret_key), ("x", "Kö ln"));
+    }
+
+    #[test]
+    fn an_error_names_the_remedy_and_quotes_nothing() {
+        let cases: [(&str, &[u8], &str); 14] = [
+            ("k", b"", "aws_access_key_id"),
+            ("k", b"ID:hunter2", "aws_access_key_id"),
+            ("k", b"access_key=ID\naws_secret=hunter2", "aws_secret_access_key"),
+            ("k", TWO_PROFILES.as_bytes(), "AWS_PROFILE"),
+            ("k", b"# \xFC\naccess_key=ID\nsecret_key=hunter2\xF6", "line 3 is not UTF-8"),
+            ("k", b"access_key=ID\nsecret_key=hunter2 AWS_REGION=r", "line 2 has more than"),
+            ("k", b"access_key=ID\nsecret_key='hunter2'; session_token=t", "line 2 has more than"),
+            ("k", b"access_key=ID\nsecret_key=hunter2;", "line 2 has more than"),
+            ("k", b"{\n\"accessKey\": \"ID\",\n\"secretKey\": \"hunter2\"\n}", "mv k k.json"),
+            ("k", b"key_id=ID\nsecret_key=a\naws_secret_access_key=hunter2", "under two names"),
+            ("k", b"Access key ID,Secret access key\nID,hunter2", "mv k k.csv"),
+            ("k.json", b"access_key=ID\nsecret_key=hunter2", "mv k.json k.json.ini"),
+            ("k.json", b"{\n\"secretKey\": hunter2}", "line 2 is not JSON"),
+            ("k.csv", b"Access key ID;Secret access key\nID;hunter2", "with commas"),
+        ];
+
+        for (name, bytes, expected) in cases {
+            let error = parse(name, bytes, None).unwrap_err();
             assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
         }
     }

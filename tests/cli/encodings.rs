@@ -2,6 +2,7 @@
 
 mod terminal;
 
+use super::certificates::Site;
 use super::*;
 
 /// The same text in each encoding, with its name.
@@ -19,37 +20,92 @@ pub(super) fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-#[test]
-fn a_file_of_settings_is_read_the_same() {
-    let dir = scratch_dir();
-    let path = dir.path().join("file");
-    let file = path.to_str().unwrap();
+/// Runs `config check` with these arguments, and expects it to fail. Runs each command that it
+/// names, and returns its messages.
+fn check_and_repair(site: &Site, arguments: &str) -> String {
+    let (code, _, error) = site.run(&format!("config check {arguments}"));
+    assert_eq!(code, 2, "{error}");
 
-    for text in [
-        "rack = \"Köln\"\n# Büro\n[broker]\n\"num.partitions\" = 3\n",
-        "rack = \"Köln\" # Büro\nnum.partitions = 3\n",
-        "broker.rack=Köln\n# Büro\nnum.partitions=3\n",
+    for (_, command) in error.lines().filter_map(|line| line.rsplit_once("un: ")) {
+        let shell = Command::new("sh").args(["-c", command]).current_dir(site.dir.path()).status();
+        assert!(shell.unwrap().success(), "{command}");
+    }
+    error
+}
+
+/// Returns the rack and the number of partitions that a file sets.
+fn rack_and_partitions(site: &Site, file: &str) -> [Value; 2] {
+    let (code, out, error) = site.run(&format!("config explain {file} --format json"));
+    assert_eq!(code, 0, "{error}");
+
+    let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
+    let value = |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
+    [value("rack"), value("broker.num.partitions")]
+}
+
+#[test]
+fn a_file_of_settings_is_read_the_same_or_refused_with_its_conversion() {
+    let site = Site::new();
+
+    for (file, text) in [
+        ("file", "rack = \"Köln\" # Büro\n# Büro\n[broker]\n\"num.partitions\" = 3\n"),
+        ("a.properties", "broker.rack=Köln\n# Büro\nnum.partitions=3\n"),
     ] {
         for (encoding, bytes) in saved(text) {
-            fs::write(&path, bytes).unwrap();
-
-            let (code, out, error) = run("", &["config", "explain", file, "--format", "json"], "");
-            assert_eq!(code, 0, "{encoding}: {error}");
-            let rows: Vec<Value> = serde_json::from_str(&out).unwrap();
-            let value =
-                |name: &str| rows.iter().find(|row| row["name"] == name).unwrap()["value"].clone();
-            let values = [value("rack"), value("broker.num.partitions")];
-            assert_eq!(values, ["Köln", "3"], "{encoding}: {text}");
+            fs::write(site.dir.path().join(file), bytes).unwrap();
+            if encoding == "latin-1" {
+                let error = check_and_repair(&site, &format!("--config {file}"));
+                assert!(
+                    error.contains("line 1 is not UTF-8") && !error.contains("line 2"),
+                    "{error}"
+                );
+            }
+            assert_eq!(rack_and_partitions(&site, file), ["Köln", "3"], "{encoding}: {text}");
         }
-
-        // Latin-1 is a guess, which matters for the value and not for the comment.
-        let (_, out, _) = run("", &["config", "check", file], "");
-        assert!(out.contains("line 1 is not UTF-8") && !out.contains("line 2 is"), "{out}");
     }
 }
 
 #[test]
-fn lines_are_produced_the_same_or_refused_with_the_cause() {
+fn the_named_command_gives_a_file_the_values_that_it_had_in_0_6() {
+    let site = Site::new();
+    let unmarked =
+        "rack = 'ö'\nbroker.num.partitions = 3".encode_utf16().flat_map(u16::to_le_bytes);
+    let unmarked: Vec<u8> = unmarked.collect();
+
+    let cases: [(&str, &[u8], &str, &str); 5] = [
+        ("a.conf", b"broker.rack=a\nnum.partitions=3\n", "a.conf.properties", "a"),
+        ("b.toml", b"rack = 1.10\nnum.partitions = 3 # few\n", "b.toml", "1.10"),
+        ("c.properties", b"rack = 'c' # near\nnum.partitions = 3\n", "c.properties.toml", "c"),
+        ("d.toml", &unmarked, "d.toml", "ö"),
+        ("e.properties", b"rack=\xC3\xB6\nnum.partitions=3\nother=\x80\n", "e.properties", "ö"),
+    ];
+    for (file, bytes, new_name, rack) in cases {
+        fs::write(site.dir.path().join(file), bytes).unwrap();
+        check_and_repair(&site, file);
+        assert_eq!(rack_and_partitions(&site, new_name), [rack, "3"], "{file}");
+    }
+    assert!(site.text("e.properties").ends_with("other=€\n"));
+}
+
+#[test]
+fn one_check_names_all_files_and_no_secret() {
+    let site = Site::new();
+    let put = |name, bytes: &[u8]| fs::write(site.dir.path().join(name), bytes).unwrap();
+    put("a.toml", b"rack = 'K\xF6ln'\nsasl.admin_password_file = 'password'\n");
+    put("password", b"hunter\xF6\n");
+    put("keys", br#"{"accessKey": "id", "secretKey": "hunter2"}"#);
+
+    let error = check_and_repair(&site, "a.toml -s tier.credentials=file:keys");
+    for part in ["a.toml, line 1 is not UTF-8", "password: line 1 is not UTF-8", "keys.json"] {
+        assert!(error.contains(part) && !error.contains("hunter"), "{error}");
+    }
+
+    assert_eq!(site.text("password"), "hunterö\n");
+    site.check("config check a.toml -s tier.credentials=file:keys.json", 0, "");
+}
+
+#[test]
+fn lines_are_produced_the_same_however_they_were_saved() {
     let broker = Broker::start();
     let json = "{\"key\":\"jörg\",\"value\":\"a\"}\n{\"key\":\"jörg\",\"value\":\"b\"}\n";
     let mut expected = String::new();
@@ -58,9 +114,6 @@ fn lines_are_produced_the_same_or_refused_with_the_cause() {
         for (encoding, bytes) in saved(text) {
             let mut produce = vec!["produce", "t", "-f", format];
             if encoding == "latin-1" {
-                let (code, out, error) = run_with_bytes(&broker.address, &produce, &bytes);
-                assert_eq!((code, out.as_str()), (2, ""), "{error}");
-                assert!(error.contains("--encoding latin-1"), "{error}");
                 produce.extend(["--encoding", "latin-1"]);
             }
 
@@ -83,12 +136,11 @@ fn binary_records_stay_as_they_are() {
         assert_eq!(code, 0, "{error}");
     };
 
-    // The second record alone would look like Latin-1.
-    produce(&[], b"\x08\x96\x01\nK\xF6ln\n");
+    produce(&[], b"K\xF6ln\n\x08\x96\x01\n\xEF\xBB\xBF\xFC\r");
     produce(&["--encoding", "binary"], b"\xFF\xFEa\r\n");
 
     let (_, out, _) = broker.run(&["consume", "t", "-e", "--format", "json"], "");
     let value = |line| serde_json::from_str::<Value>(line).unwrap()["value_hex"].take();
     let values: Vec<Value> = out.lines().map(value).collect();
-    assert_eq!(values, ["089601", "4bf66c6e", "fffe610d"]);
+    assert_eq!(values, ["4bf66c6e", "089601", "efbbbffc0d", "fffe610d"]);
 }

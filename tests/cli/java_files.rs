@@ -28,7 +28,7 @@ fn a_directory_provides_a_whole_file() {
 }
 
 #[test]
-fn a_password_beyond_ascii_passes_as_written_and_as_java_reads_it() {
+fn a_password_beyond_ascii_passes_only_as_written() {
     let site = Site::new();
     let plain = format!("{MODULES}.plain.PlainLoginModule required");
     let _node = site.serve(&format!(
@@ -37,8 +37,10 @@ fn a_password_beyond_ascii_passes_as_written_and_as_java_reads_it() {
 
     for (user, password, passes) in [
         ("ann", "Köln", true),
-        ("ann", "K\\u00c3\\u00b6ln", true),
-        ("bob", "Köln", true),
+        ("ann", "K\\u00f6ln", true),
+        ("ann", "K\\u00c3\\u00b6ln", false),
+        ("bob", "K\\u00c3\\u00b6ln", true),
+        ("bob", "Köln", false),
         ("bob", "Käln", false),
     ] {
         let login = format!("{plain} username=\"{user}\" password=\"{password}\";");
@@ -47,6 +49,23 @@ fn a_password_beyond_ascii_passes_as_written_and_as_java_reads_it() {
         assert_eq!(ended.0 == 0, passes, "{login}: {ended:?}");
         assert_eq!(site.native_topics("client").is_ok(), passes, "{login}");
     }
+}
+
+#[test]
+fn a_check_names_a_password_beyond_ascii_and_the_command_for_javas_files() {
+    let site = Site::new();
+    let users = r#"user_ann="hunterö" user_bob="hunter2""#;
+    let plain = format!("{MODULES}.plain.PlainLoginModule required {users};");
+    site.put("server.properties", &format!("protocol=SASL_PLAINTEXT\ninsecure=true\n{plain}"));
+
+    let (code, out, error) = site.run("config check server.properties --cores 1");
+    assert!(code == 0 && out.contains("warning: the password of user_ann"), "{out}{error}");
+    assert!(!out.contains("user_bob") && !out.contains("hunter"), "{out}");
+
+    site.put("client.properties", "password=ö😀");
+    let (_, command) = out.lines().find_map(|line| line.split_once("is UTF-8: ")).unwrap();
+    Command::new("sh").args(["-c", command]).current_dir(site.dir.path()).status().unwrap();
+    assert_eq!(site.text("client.properties"), r"password=\u00f6\ud83d\ude00");
 }
 
 /// Answers one request, whose scope ends with `_end`. Returns it.

@@ -178,7 +178,7 @@ fn a_file_is_the_same_schema_however_it_was_saved() {
     for (encoding, bytes) in super::encodings::saved(ORDER) {
         let register = format!("schema register {encoding} {}", node.save("order.avsc", bytes));
         if encoding == "latin-1" {
-            node.assert_fails(&register, "", 2, "is not UTF-8 in line 1");
+            node.assert_fails(&register, "", 2, "line 1 is not UTF-8");
         } else {
             assert_eq!(node.json(&register)["id"], id, "{encoding}");
         }

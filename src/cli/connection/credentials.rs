@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use corelog_auth::{ExposeSecret, SecretString, read_saved_text};
+use corelog_auth::{ExposeSecret, SecretString, read_text_file};
 use corelog_client::{Client, ClientOptions, Error, Mismatch, Properties, Security, SecurityError};
 use corelog_tls::Protocol;
 use corelog_tls::authority::SecurityDir;
@@ -282,10 +282,10 @@ impl CredentialArgs {
                 // The caller names this file, and the owner of the other settings may not be able
                 // to read it.
                 let unreadable = |e| CommandError::usage(format!("{value} can't be read: {e}"));
-                let read = || read_saved_text(Path::new(value)).map_err(unreadable);
-                let text = FileOwner::for_file(Path::new(value)).run_as(read)?;
-                let line = text.lines().next();
-                properties.set("sasl.password", line.unwrap_or_default());
+                let read = || read_text_file(Path::new(value)).map_err(unreadable);
+                let file = FileOwner::for_file(Path::new(value)).run_as(read)?;
+                let line = file.first_line().map_err(|error| unreadable(error.into()))?;
+                properties.set("sasl.password", line);
             } else {
                 properties.set(key, value);
             }

@@ -1,20 +1,15 @@
 //! Converts the input of `produce` to UTF-8 with LF line ends.
 //!
-//! Records are bytes, so the input may not be text at all. Without `--encoding`, only a byte order
-//! mark causes a conversion. Input that merely looks like another encoding is refused, and the
-//! error names the flag for each interpretation.
+//! Records are bytes, so the input may not be text at all. Only a byte order mark at its start, or
+//! `--encoding`, causes a conversion.
 
 use std::io::{self, Read};
 
 use clap::ValueEnum;
-use corelog_base::{TextDecoder, TextEncoding};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// The size of one read from the input.
 const READ_CHUNK_BYTES: usize = 64 << 10;
-
-/// The error for an input line that looks like Latin-1.
-pub(super) const LATIN_1_MESSAGE: &str = "it is not UTF-8, and looks like Latin-1 (Notepad calls it ANSI): add \
-    --encoding latin-1 to convert it, or --encoding binary to store the bytes as they are";
 
 /// The values of `produce --encoding`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -49,8 +44,10 @@ pub(super) struct DecodingReader<R> {
     source: R,
     requested_encoding: InputEncoding,
     delimiter: RecordDelimiter,
-    /// The decoder, once the first bytes have determined the encoding.
-    decoder: Option<TextDecoder>,
+    /// Whether the first bytes, which may be a byte order mark, have been read.
+    has_started: bool,
+    /// The converter to UTF-8. Without one, the bytes pass unchecked.
+    decoder: Option<Decoder>,
     line_ends: CrlfConverter,
     /// Converted bytes that the caller has not read yet.
     buffered: io::Cursor<Vec<u8>>,
@@ -65,10 +62,6 @@ pub(super) struct DecodingReader<R> {
 struct CrlfConverter {
     /// Whether the last byte was a CR. It is held back until the next byte is known.
     has_pending_cr: bool,
-    /// Whether the input so far had a CR followed by a byte other than LF.
-    has_lone_cr: bool,
-    /// Whether the input so far had an LF.
-    has_line_feed: bool,
 }
 
 impl<R: Read> DecodingReader<R> {
@@ -77,6 +70,7 @@ impl<R: Read> DecodingReader<R> {
             source,
             requested_encoding: requested,
             delimiter,
+            has_started: false,
             decoder: None,
             line_ends: CrlfConverter::default(),
             buffered: io::Cursor::default(),
@@ -94,63 +88,54 @@ impl<R: Read> DecodingReader<R> {
         Ok(chunk)
     }
 
-    /// Chooses the decoder by the first bytes, and returns these without their byte order mark.
-    fn detect_encoding(&mut self) -> io::Result<(TextDecoder, Vec<u8>)> {
+    /// Reads the first bytes, sets the decoder, and returns the bytes after a byte order mark.
+    fn start(&mut self) -> io::Result<Vec<u8>> {
         let mut prefix = Vec::new();
-        // A pipe may deliver the mark in several reads.
-        while !self.is_finished && TextEncoding::is_partial_bom(&prefix) {
+        // A pipe may deliver the mark in several reads. Any other short input must not wait.
+        while !self.is_finished && matches!(prefix[..], [] | [0xEF | 0xFE | 0xFF] | [0xEF, 0xBB]) {
             prefix.extend(self.read_chunk()?);
         }
 
-        let marked = TextEncoding::from_bom(&prefix).map_err(invalid_text)?;
-        let (encoding, mark_bytes) = marked.unwrap_or(match self.requested_encoding {
-            InputEncoding::Auto | InputEncoding::Binary => (TextEncoding::Utf8, 0),
-            InputEncoding::Latin1 => (TextEncoding::Latin1, 0),
-            InputEncoding::Utf16Le => (TextEncoding::Utf16Le, 0),
-            InputEncoding::Utf16Be => (TextEncoding::Utf16Be, 0),
-        });
-
-        if (encoding, mark_bytes, self.delimiter) == (TextEncoding::Utf8, 0, RecordDelimiter::Line)
-            && let Some(guess) = TextEncoding::detect_utf16_without_bom(&prefix)
-        {
-            let order = if guess == TextEncoding::Utf16Le { "le" } else { "be" };
-            return Err(invalid_text(format!(
-                "looks like UTF-16 without a byte order mark: add --encoding utf-16{order} to convert \
-                 it, or --encoding binary to store the bytes as they are"
-            )));
-        }
-
-        Ok((TextDecoder::new(encoding), prefix.split_off(mark_bytes)))
+        let requested = match self.requested_encoding {
+            InputEncoding::Auto | InputEncoding::Binary => UTF_8,
+            InputEncoding::Latin1 => WINDOWS_1252,
+            InputEncoding::Utf16Le => UTF_16LE,
+            InputEncoding::Utf16Be => UTF_16BE,
+        };
+        let (encoding, mark_bytes) = Encoding::for_bom(&prefix).unwrap_or((requested, 0));
+        self.decoder = (encoding != UTF_8).then(|| encoding.new_decoder_without_bom_handling());
+        self.has_started = true;
+        Ok(prefix.split_off(mark_bytes))
     }
 
     /// Reads and converts the next chunk into the buffer. The bytes before an invalid character are
     /// buffered despite the error.
     fn fill_buffer(&mut self) -> io::Result<()> {
-        let (mut decoder, chunk) = match self.decoder.take() {
-            Some(decoder) => (decoder, self.read_chunk()?),
-            None => self.detect_encoding()?,
-        };
+        let mut chunk = if self.has_started { self.read_chunk()? } else { self.start()? };
 
-        let mut text = Vec::new();
-        let mut decoded = decoder.push(&chunk, &mut text);
-        if self.is_finished {
-            decoded = decoded.and(decoder.finish());
+        let mut outcome = DecoderResult::InputEmpty;
+        if let Some(decoder) = &mut self.decoder {
+            let capacity = decoder.max_utf8_buffer_length_without_replacement(chunk.len());
+            let mut text = String::with_capacity(capacity.expect("a chunk is small"));
+            (outcome, _) =
+                decoder.decode_to_string_without_replacement(&chunk, &mut text, self.is_finished);
+            chunk = text.into_bytes();
         }
-        self.decoder = Some(decoder);
 
         if self.delimiter == RecordDelimiter::Line {
-            text = self.line_ends.convert(text);
+            chunk = self.line_ends.convert(chunk);
+            if self.is_finished && self.line_ends.has_pending_cr {
+                chunk.push(b'\r');
+            }
         }
-        self.buffered = io::Cursor::new(text);
+        self.buffered = io::Cursor::new(chunk);
 
-        decoded.map_err(invalid_text)?;
-        if self.is_finished && self.line_ends.has_only_cr_line_ends() {
-            Err(invalid_text(
-                r"ends its lines with CR alone: end the format with \r, as in -f '%v\r'",
-            ))
-        } else {
-            Ok(())
+        if outcome != DecoderResult::InputEmpty {
+            let message = "it has a broken UTF-16 character: save it as UTF-8, or add --encoding \
+                           binary to store the bytes as they are";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
+        Ok(())
     }
 }
 
@@ -182,7 +167,6 @@ impl<R: Read> Read for DecodingReader<R> {
 impl CrlfConverter {
     /// Returns the next chunk without the CR of each CRLF.
     fn convert(&mut self, text: Vec<u8>) -> Vec<u8> {
-        self.has_line_feed = self.has_line_feed || text.contains(&b'\n');
         if !self.has_pending_cr && !text.contains(&b'\r') {
             return text;
         }
@@ -190,7 +174,6 @@ impl CrlfConverter {
         let mut out = Vec::with_capacity(text.len() + 1);
         for byte in text {
             if self.has_pending_cr && byte != b'\n' {
-                self.has_lone_cr = true;
                 out.push(b'\r');
             }
             self.has_pending_cr = byte == b'\r';
@@ -201,24 +184,6 @@ impl CrlfConverter {
 
         out
     }
-
-    /// Returns whether the input so far is several lines that all end with CR alone.
-    fn has_only_cr_line_ends(&self) -> bool {
-        self.has_pending_cr && self.has_lone_cr && !self.has_line_feed
-    }
-}
-
-/// Whether bytes that are not UTF-8 are probably text in Latin-1: no control codes, and at least
-/// half ASCII.
-pub(super) fn looks_like_latin1(bytes: &[u8]) -> bool {
-    let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-    let ascii_count = bytes.iter().filter(|byte| byte.is_ascii()).count();
-    2 * ascii_count >= bytes.len() && !bytes.iter().any(is_control)
-}
-
-/// Creates an `InvalidData` error. `reason` continues the sentence "the text …".
-fn invalid_text(reason: impl std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the text {reason}"))
 }
 
 #[cfg(test)]
@@ -276,16 +241,21 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_the_cause() {
-        let check = |bytes: &[u8], expected: &str| {
-            let error = read(bytes, Auto, RecordDelimiter::Line).unwrap_err();
-            assert!(error.contains(expected), "{error}");
-        };
+    fn no_encoding_is_guessed() {
+        for bytes in [&b"K\xF6ln\n"[..], b"a\0\n\0", b"\0a\0\n", b"a\rb\r", b"a\n\xEF\xBB\xBFb\n"] {
+            assert_eq!(read(bytes, Auto, RecordDelimiter::Line), Ok(bytes.into()));
+        }
+        assert_eq!(read(&b"\x80"[..], Latin1, RecordDelimiter::Line), Ok("€".into()));
+    }
 
-        check(b"a\0\n\0", "--encoding utf-16le");
-        check(b"\0a\0\n", "--encoding utf-16be");
-        check(b"\xFF\xFE\0\0a\0\0\0", "UTF-32");
-        check(b"\xFF\xFEa\0b", "broken character");
-        check(b"a\rb\r", "CR alone");
+    #[test]
+    fn broken_utf_16_is_refused_after_the_text_before_it() {
+        for bytes in [&b"\xFF\xFEa\0\n\0b"[..], b"\xFF\xFEa\0\n\0\x00\xDCb\0"] {
+            let mut out = Vec::new();
+            let read =
+                DecodingReader::new(bytes, Auto, RecordDelimiter::Line).read_to_end(&mut out);
+            assert!(read.unwrap_err().to_string().contains("broken UTF-16"));
+            assert_eq!(out, b"a\n");
+        }
     }
 }

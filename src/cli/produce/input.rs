@@ -4,12 +4,9 @@
 use std::io::{self, BufRead, BufReader, Read};
 use std::thread;
 
-use corelog_base::BYTE_ORDER_MARK;
 use tokio::sync::mpsc::{Receiver, channel};
 
-use super::encoding::{
-    DecodingReader, InputEncoding, LATIN_1_MESSAGE, RecordDelimiter, looks_like_latin1,
-};
+use super::encoding::{DecodingReader, InputEncoding, RecordDelimiter};
 use crate::record_format::json::{JsonRecord, JsonRecordReader};
 use crate::record_format::template::{TemplateReader, TemplateRecord};
 
@@ -67,40 +64,6 @@ impl InputParser {
     }
 }
 
-/// Whether the input is treated as text or as binary data.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ContentKind {
-    /// All records so far were valid UTF-8.
-    Text,
-    /// The input is binary, and later records are not checked: some would look like Latin-1 by
-    /// chance.
-    Binary,
-}
-
-impl ContentKind {
-    /// Rejects a record that looks like Latin-1, and switches to `Binary` at other invalid UTF-8.
-    /// Strips the byte order mark that each of several concatenated files may have.
-    fn check_record(&mut self, input: &mut ParsedRecord) -> io::Result<()> {
-        let (Self::Text, ParsedRecord::Template(record)) = (*self, input) else {
-            return Ok(());
-        };
-
-        let fields = || record.fields.iter().map(|(_, bytes)| &bytes[..]);
-        if fields().any(|bytes| std::str::from_utf8(bytes).is_err()) {
-            if looks_like_latin1(&fields().collect::<Vec<_>>().concat()) {
-                return Err(io::Error::other(LATIN_1_MESSAGE));
-            }
-            *self = Self::Binary;
-        } else if let Some((_, first)) = record.fields.first_mut()
-            && first.starts_with(BYTE_ORDER_MARK)
-        {
-            *first = first.slice(BYTE_ORDER_MARK.len()..);
-        }
-
-        Ok(())
-    }
-}
-
 /// The records that were read together, or an error that names the invalid line. Nothing follows an
 /// error.
 pub(super) type InputBatch = Result<Vec<ParsedRecord>, String>;
@@ -115,13 +78,9 @@ pub(super) fn spawn_stdin_reader(
     thread::spawn(move || {
         let decoded = DecodingReader::new(io::stdin(), encoding, reader.delimiter());
         let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, decoded);
-        let mut content = match (encoding, reader.delimiter()) {
-            (InputEncoding::Binary, _) | (_, RecordDelimiter::Other) => ContentKind::Binary,
-            _ => ContentKind::Text,
-        };
 
         loop {
-            let (batch, error) = read_batch(&mut reader, &mut input, &mut content);
+            let (batch, error) = read_batch(&mut reader, &mut input);
             let is_finished = batch.is_empty();
             if !is_finished && sender.blocking_send(Ok(batch)).is_err() {
                 // The receiver was dropped.
@@ -145,17 +104,12 @@ pub(super) fn spawn_stdin_reader(
 fn read_batch(
     reader: &mut InputParser,
     input: &mut BufReader<impl Read>,
-    content: &mut ContentKind,
 ) -> (Vec<ParsedRecord>, Option<String>) {
     let mut batch = Vec::new();
     while batch.is_empty()
         || batch.len() < BATCH_RECORDS_MAX && reader.has_complete_record(input.buffer())
     {
-        let next = reader.read_record(input).and_then(|mut next| {
-            next.iter_mut().try_for_each(|record| content.check_record(record))?;
-            Ok(next)
-        });
-        match next {
+        match reader.read_record(input) {
             Ok(Some(record)) => batch.push(record),
             Ok(None) => break,
             Err(error) => {

@@ -212,7 +212,7 @@ impl NewSchemaArgs {
     }
 }
 
-/// Reads a file, or standard input for `-`, in any editor's encoding and line endings.
+/// Reads and decodes a file, or standard input for `-`.
 fn read_schema_file(path: &Path) -> Result<String, CommandError> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "the input".into() } else { path.to_string_lossy() };
@@ -228,13 +228,11 @@ fn read_schema_file(path: &Path) -> Result<String, CommandError> {
         return Err(invalid(format!("is too large: it has {} MiB or more", FILE_BYTES_MAX >> 20)));
     }
 
-    let saved = DecodedText::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
-    // Don't guess the encoding, because a registered schema can't be changed.
-    if let Some(line) = saved.latin1_lines.first() {
-        return Err(invalid(format!("is not UTF-8 in line {line}: save it as UTF-8")));
-    }
-    if saved.text.trim().is_empty() {
+    // Comments are checked too, because the registry may store them with the schema.
+    let text = DecodedText::decode(&bytes, path).and_then(DecodedText::into_value);
+    let text = text.map_err(|error| invalid(format!("can't be used: {error}")))?;
+    if text.trim().is_empty() {
         return Err(invalid("is empty".to_owned()));
     }
-    Ok(saved.text)
+    Ok(text)
 }

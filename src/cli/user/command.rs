@@ -251,10 +251,11 @@ fn read_password(path: &Path) -> Result<SecretString, CommandError> {
         return Err(invalid("is too long for a password".to_owned()));
     }
 
-    let saved = DecodedText::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
-    match saved.text.lines().next() {
-        None | Some("") => Err(invalid("has an empty first line".to_owned())),
-        Some(line) => {
+    let undecodable = |error| invalid(format!("can't be used: {error}"));
+    let file = DecodedText::decode(&bytes, path).map_err(undecodable)?;
+    match file.first_line().map_err(undecodable)? {
+        "" => Err(invalid("has an empty first line".to_owned())),
+        line => {
             if let Some(stray) = describe_stray_characters(line) {
                 print_stderr(&format!(
                     "The password {stray}. If that is not intended, correct the file and run 'corelog user password'."

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::PathBuf;
 
-use corelog_auth::{SaslMechanism, ScramHash, read_saved_text};
+use corelog_auth::{SaslMechanism, ScramHash, read_text_file};
 use corelog_client::{Broker, Client};
 
 /// The client settings that are printed for a user. They reach the cluster as this command did: by
@@ -47,8 +47,8 @@ impl<'a> UserClientSettings<'a> {
         let file = tls.and_then(|tls| std::path::absolute(tls.trust_file()?).ok());
         let trust = match file {
             None => TrustStoreFile::NotNeeded,
-            Some(path) => match read_saved_text(&path) {
-                Ok(text) if text.contains("BEGIN CERTIFICATE") => TrustStoreFile::Pem(path),
+            Some(path) => match read_text_file(&path) {
+                Ok(file) if file.text.contains("BEGIN CERTIFICATE") => TrustStoreFile::Pem(path),
                 _ => TrustStoreFile::JavaKeyStore(path),
             },
         };

@@ -42,15 +42,6 @@ pub(crate) type SendPermit = OwnedMutexGuard<Option<Instant>>;
 impl Dialer<'_> {
     /// Connects, negotiates API versions, and logs in.
     pub(crate) async fn open(self, address: &str) -> Result<Connection, Error> {
-        let open = |security: Security| async move {
-            let security = &security;
-            Dialer { security, ..self }.open_once(address).await
-        };
-        self.security.open(open, Error::mismatch).await
-    }
-
-    /// Makes one attempt to connect and log in, with exactly this dialer's security settings.
-    async fn open_once(self, address: &str) -> Result<Connection, Error> {
         let socket = timeout(self.options.connect_timeout, self.open_socket(address)).await;
         let socket = socket
             .map_err(|_| ConnectError::from_io(address, io::ErrorKind::TimedOut.into()))??;

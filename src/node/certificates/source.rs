@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use corelog_auth::read_saved_text;
+use corelog_auth::read_value_file;
 use corelog_base::TimestampMs;
 use corelog_front::{CertificateAuth, ListenerTls};
 use corelog_tls::{Acceptor, ClientAuth, KeyWithChain, StoreOptions, TlsServerOptions, TrustStore};
@@ -198,7 +198,7 @@ impl CertificateSource {
 
         let mut stores = self.config.stores.clone();
         for (key, path) in &self.config.password_files {
-            let text = read_saved_text(path).map_err(|error| Error::unreadable(path, error))?;
+            let text = read_value_file(path).map_err(|error| Error::unreadable(path, error))?;
             stores.set(key, text.trim_end_matches('\n'))?;
         }
 

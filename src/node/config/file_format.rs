@@ -1,96 +1,111 @@
-//! Parses a configuration file as TOML or as Kafka properties. The content decides the format, not
-//! the file name.
+//! Parses a configuration file: as Kafka's properties if its name ends with `.properties`, and
+//! otherwise as TOML.
 
 use std::path::Path;
 
-use super::kafka::is_kafka_setting;
-use super::sources::RawSetting;
 use corelog_auth::{Property, parse_properties};
-use corelog_base::DecodedText;
+use corelog_base::{DecodedText, TextError};
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
-const DATA_KEY: &str = "data";
+use super::format_mismatch::{check_properties_file, check_toml_file, properties_hint};
+use super::sources::RawSetting;
+
 const CORES_KEY: &str = "cores";
 
-/// The settings of a parsed configuration file.
-#[derive(Debug)]
-pub(super) enum ConfigFile {
-    /// A TOML file. Each name includes its section: `kafka.listen`, `broker.num.partitions`.
-    Toml(Vec<RawSetting>),
-    /// A file with Kafka's names. It may contain corelog's settings too.
-    Kafka {
-        pairs: Vec<RawSetting>,
-        /// Warnings about values that may have been parsed differently than intended.
-        warnings: Vec<String>,
-    },
+/// The format of a configuration file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FileFormat {
+    /// Each name includes its section: `kafka.listen`, `broker.num.partitions`.
+    Toml,
+    /// The names are Kafka's. The file may contain corelog's settings too.
+    Properties,
 }
 
-/// Parses the text of a configuration file. `path` is used only in messages.
-///
-/// The file is in Kafka's format if it has no section and at least one unquoted name that Kafka
-/// knows. A TOML file has such names in the section `broker`. If a file is valid in both formats,
-/// its values are parsed as TOML, which strips quotes, brackets and comments.
+/// A parsed configuration file.
+#[derive(Debug)]
+pub(super) struct ConfigFile {
+    pub(super) format: FileFormat,
+    /// The settings that could be decoded.
+    pub(super) pairs: Vec<RawSetting>,
+    /// One error for each other setting.
+    pub(super) undecodable: Vec<TextError>,
+    /// Warnings about values that may have been parsed differently than intended.
+    pub(super) warnings: Vec<String>,
+}
+
+/// Parses the configuration file at `path`, whose content is `file`.
 ///
 /// # Errors
-/// The TOML syntax error, if the text is in neither format.
-pub(super) fn parse_config_file(text: &str, path: &str) -> Result<ConfigFile, String> {
-    let has_section = text.lines().any(|line| line.trim_start().starts_with('['));
-    let entries = parse_properties(text);
-    let toml = text.parse::<toml::Table>().map(|table| {
-        let mut pairs = Vec::new();
-        flatten("", &table, path, &mut pairs);
-        pairs
-    });
-    if has_section || !entries.iter().any(|entry| is_kafka_setting(&entry.name)) {
-        let describe_error = |error| format!("{path}, {}", describe_toml_error(text, &error));
-        return toml.map(ConfigFile::Toml).map_err(describe_error);
-    }
+/// If the content doesn't have the format that the name requires.
+pub(super) fn parse_config_file(file: &DecodedText, path: &Path) -> Result<ConfigFile, String> {
+    let is_properties = path.extension().is_some_and(|e| e.eq_ignore_ascii_case("properties"));
+    let parsed =
+        if is_properties { parse_properties_file(file, path) } else { parse_toml_file(file, path) };
+    let mut parsed = parsed.map_err(|reason| format!("{}, {reason}", path.display()))?;
 
-    let mut warnings = Vec::new();
-    let as_property = |entry: &Property| RawSetting {
-        origin: format!("{path}, line {}", entry.line),
-        name: entry.name.clone(),
-        value: entry.value.clone(),
+    let is_decoded = |text: &str| file.check_value(text, 1).is_ok();
+    parsed.pairs.retain(|pair| is_decoded(&pair.name) && is_decoded(&pair.value));
+    Ok(parsed)
+}
+
+fn parse_properties_file(file: &DecodedText, path: &Path) -> Result<ConfigFile, String> {
+    let entries = parse_properties(&file.text);
+    check_properties_file(&entries, parse_toml(&file.text, path).ok().as_deref(), path)?;
+
+    let check = |Property { line, name, value }: &Property| {
+        file.check_value(name, *line).and(file.check_value(value, *line)).err()
     };
-    let Ok(mut pairs) = toml else {
-        let pairs: Vec<RawSetting> = entries.iter().map(as_property).collect();
-        warnings.extend(pairs.iter().filter_map(inline_comment_warning));
-        return Ok(ConfigFile::Kafka { pairs, warnings });
+    let undecodable = entries.iter().filter_map(check).collect();
+
+    let as_setting = |Property { line, name, value }| RawSetting {
+        name,
+        value,
+        origin: format!("{}, line {line}", path.display()),
     };
+    let pairs: Vec<RawSetting> = entries.into_iter().map(as_setting).collect();
+    let warnings = pairs.iter().filter_map(inline_comment_warning).collect();
+    Ok(ConfigFile { format: FileFormat::Properties, pairs, undecodable, warnings })
+}
 
-    // The file is valid in both formats. Take the line numbers from the properties, and also each
-    // value that parsing as TOML would break.
-    for pair in &mut pairs {
-        let Some(property) = entries.iter().find(|e| e.name == pair.name).map(as_property) else {
-            continue;
-        };
+fn parse_toml_file(file: &DecodedText, path: &Path) -> Result<ConfigFile, String> {
+    let entries = parse_properties(&file.text);
+    let pairs = parse_toml(&file.text, path).map_err(|error| {
+        describe_toml_error(file, &error) + &properties_hint(&entries, path).unwrap_or_default()
+    })?;
+    check_toml_file(&entries, &pairs, path)?;
 
-        if pair.name == DATA_KEY && pair.value != property.value && is_data_dir(&property.value) {
-            warnings.push(format!(
-                "warning: {}: this broker's data is in a folder whose name has the quotes and the comment \
-                 of this line, and stays in use. Stop the broker, and move that folder to {}",
-                property.origin, pair.value
-            ));
-            *pair = property;
-        } else if is_verbatim_number(&property.value) {
-            *pair = property;
-        } else {
-            pair.origin = property.origin;
+    // Only this second form of the document has the positions of its values.
+    let document = DeTable::parse(&file.text).map_err(|error| describe_toml_error(file, &error))?;
+    let mut undecodable = Vec::new();
+    find_undecodable(
+        file,
+        &Spanned::new(document.span(), DeValue::Table(document.into_inner())),
+        &mut undecodable,
+    );
+    Ok(ConfigFile { format: FileFormat::Toml, pairs, undecodable, warnings: Vec::new() })
+}
+
+fn parse_toml(text: &str, path: &Path) -> Result<Vec<RawSetting>, toml::de::Error> {
+    let mut pairs = Vec::new();
+    flatten("", &text.parse()?, &path.display().to_string(), &mut pairs);
+    Ok(pairs)
+}
+
+/// Appends an error for each key and string in `value` that is not UTF-8.
+fn find_undecodable(file: &DecodedText, value: &Spanned<DeValue<'_>>, errors: &mut Vec<TextError>) {
+    let check = |text: &str, position| file.check_value(text, file.line_at(position)).err();
+    match value.get_ref() {
+        DeValue::String(text) => errors.extend(check(text, value.span().start)),
+        DeValue::Array(items) => items.iter().for_each(|item| find_undecodable(file, item, errors)),
+        DeValue::Table(table) => {
+            for (key, member) in table {
+                errors.extend(check(key.get_ref(), key.span().start));
+                find_undecodable(file, member, errors);
+            }
         }
+        _ => {}
     }
-
-    Ok(ConfigFile::Kafka { pairs, warnings })
-}
-
-/// Returns whether `dir` holds a broker's data. Releases before 0.2.0 parsed a file that is valid
-/// in both formats as properties, so they took quotes and comments as part of the path.
-fn is_data_dir(dir: &str) -> bool {
-    Path::new(dir).join("node.json").exists()
-}
-
-/// Returns whether the value is a number that must be kept as written. TOML would turn a rack named
-/// `1.10` into `1.1`.
-fn is_verbatim_number(value: &str) -> bool {
-    value.starts_with(|c: char| c.is_ascii_digit()) && !value.contains(['#', '_'])
 }
 
 /// Returns a warning if the value seems to end in a comment, which the properties format keeps. The
@@ -106,11 +121,15 @@ fn inline_comment_warning(RawSetting { name, value, origin: from }: &RawSetting)
 
 /// Formats a TOML syntax error with its line number. The line itself is omitted, because it may
 /// hold a secret under any name.
-fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
-    let before = error.span().and_then(|span| text.get(..span.start));
-    let line = before.map_or(1, |before| before.matches('\n').count() + 1);
+fn describe_toml_error(file: &DecodedText, error: &toml::de::Error) -> String {
+    let span = error.span().unwrap_or_default();
+    let line = file.line_at(span.start);
+    if let Err(error) = file.check_value(file.text.get(span).unwrap_or_default(), line) {
+        return error.to_string();
+    }
 
-    let has_non_breaking_space = text.lines().nth(line - 1).is_some_and(|l| l.contains('\u{a0}'));
+    let content = file.text.lines().nth(line - 1);
+    let has_non_breaking_space = content.is_some_and(|content| content.contains('\u{a0}'));
     let hint = if has_non_breaking_space {
         " (the line has a non-breaking space: type an ordinary one)"
     } else {
@@ -144,33 +163,20 @@ fn flatten(prefix: &str, table: &toml::Table, path: &str, pairs: &mut Vec<RawSet
     }
 }
 
-/// Returns a warning for each line whose setting is not UTF-8 and was decoded as Latin-1. Comments
-/// are exempt, because their encoding doesn't matter.
-pub(super) fn encoding_warnings(saved: &DecodedText, path: &str) -> Vec<String> {
-    let guessed = (1..).zip(saved.text.lines()).filter(|(number, line)| {
-        let setting = line.split(" #").next().unwrap_or(line).trim_start();
-        saved.latin1_lines.contains(number)
-            && !setting.starts_with(['#', '!'])
-            && !setting.is_ascii()
-    });
-
-    let warning = |(number, _)| {
-        format!("warning: {path}, line {number} is not UTF-8, and is read as Latin-1")
-    };
-    guessed.map(warning).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn check(text: &str, kafka: bool, expected: &[(&str, &str)]) {
-        let (is_kafka, pairs) = match parse_config_file(text, "f").unwrap() {
-            ConfigFile::Toml(pairs) => (false, pairs),
-            ConfigFile::Kafka { pairs, .. } => (true, pairs),
-        };
-        let pairs: Vec<_> = pairs.iter().map(|p| (p.name.as_str(), p.value.as_str())).collect();
-        assert_eq!((is_kafka, pairs.as_slice()), (kafka, expected), "{text}");
+    fn parse(name: &str, bytes: impl AsRef<[u8]>) -> Result<ConfigFile, String> {
+        let path = Path::new(name);
+        parse_config_file(&DecodedText::decode(bytes.as_ref(), path).unwrap(), path)
+    }
+
+    fn check(name: &str, bytes: impl AsRef<[u8]>, expected: &[(&str, &str)]) -> ConfigFile {
+        let file = parse(name, bytes).unwrap();
+        let pairs = file.pairs.iter().map(|pair| (pair.name.as_str(), pair.value.as_str()));
+        assert_eq!(pairs.collect::<Vec<_>>(), expected);
+        file
     }
 
     #[test]
@@ -180,54 +186,102 @@ mod tests {
             "[cluster]\nsecret = \"hidden\n",
             "[broker]\n\"ssl.keystore.key\" = hidden\n",
         ] {
-            let error = parse_config_file(text, "f").unwrap_err();
+            let error = parse("f", text).unwrap_err();
             assert!(!error.contains("hidden") && error.contains("line 2"), "{error}");
         }
     }
 
     #[test]
     fn a_blank_that_looks_like_another_is_named() {
-        let error = parse_config_file("data =\u{a0}\"/srv\"\n", "f").unwrap_err();
+        let error = parse("f", "data =\u{a0}\"/srv\"\n").unwrap_err();
         assert!(error.contains("non-breaking space"), "{error}");
     }
 
     #[test]
-    fn toml_with_a_key_of_kafka_has_the_values_of_toml() {
-        let text =
-            "data = \"/srv\"  # fast\ncores = [3]\nnum.partitions = 1_000 # many\nrack = 1.10\n";
-        let expected =
-            [("cores", "3,"), ("data", "/srv"), ("num.partitions", "1000"), ("rack", "1.10")];
-        check(text, true, &expected);
-    }
-
-    #[test]
     fn a_value_that_keeps_its_comment_is_warned_of() {
-        let check = |text: &str, value: &str, expected: &str| {
-            let ConfigFile::Kafka { pairs, warnings } = parse_config_file(text, "f").unwrap()
-            else {
-                panic!("{text} is Kafka's");
-            };
-            assert_eq!(pairs[0].value, value);
-            assert!(warnings.len() == 1 && warnings[0].contains(expected), "{warnings:?}");
-        };
-
-        check("log.dirs=/srv # fast", "/srv # fast", "f, line 1: the value of log.dirs");
+        let file = check("f.properties", "log.dirs=/srv # fast", &[("log.dirs", "/srv # fast")]);
+        let [warning] = &file.warnings[..] else { panic!("{file:?}") };
+        assert!(warning.contains("f.properties, line 1: the value of log.dirs"), "{warning}");
     }
 
     #[test]
-    fn the_content_decides_the_format() {
-        check("num.partitions=3", true, &[("num.partitions", "3")]);
-        check("node.id=1\ndata=/srv", true, &[("node.id", "1"), ("data", "/srv")]);
-        check("data = \"/srv\"", false, &[("data", "/srv")]);
-        check("kafka.listen = \"h:1\"", false, &[("kafka.listen", "h:1")]);
-        check("broker.num.partitions = 3", false, &[("broker.num.partitions", "3")]);
-        check("[broker]\n\"num.partitions\" = 3", false, &[("broker.num.partitions", "3")]);
-        check("\"num.partitions\" = 3", false, &[("num.partitions", "3")]);
-        check("cores = [0, 1]\n", false, &[("cores", "0,1")]);
-        check("", false, &[]);
+    fn the_ending_decides_the_format() {
+        check(
+            "f.properties",
+            "num.partitions=3\nrack=1.10",
+            &[("num.partitions", "3"), ("rack", "1.10")],
+        );
+        check("f.PROPERTIES", "data=/srv", &[("data", "/srv")]);
+        check("f.properties", "data = \"/srv\"", &[("data", "/srv")]);
+        check("f.toml", "data = \"/srv\" # fast", &[("data", "/srv")]);
+        check("f", "kafka.listen = \"h:1\"", &[("kafka.listen", "h:1")]);
+        check("f", "broker.num.partitions = 3", &[("broker.num.partitions", "3")]);
+        check("f", "[broker]\n\"num.partitions\" = 3", &[("broker.num.partitions", "3")]);
+        check("f.conf", "cores = [0, 1]\n", &[("cores", "0,1")]);
+        check("f", "cores = [3]\n", &[("cores", "3,")]);
+        check("f", "", &[]);
 
         for invalid in ["data = /srv", "[kafka]\nnum.partitions=a=b", "services:\n  kafka:"] {
-            assert!(parse_config_file(invalid, "f").is_err(), "{invalid}");
+            assert!(parse("f", invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn content_of_the_other_format_is_refused_with_the_command() {
+        let mixed = "data = \"/srv\" # fast\nnum.partitions = 1_000\nrack = 1.10\n";
+        let edit = r#"sed -i -E '2s/^\s*/broker./;3s/=\s*(\S+)/= "\1"/'"#;
+
+        for (name, text, command) in [
+            ("f.conf", "log.dirs=/srv", "mv f.conf f.conf.properties".to_owned()),
+            ("f.toml", mixed, format!("{edit} f.toml")),
+            (
+                "f.properties",
+                mixed,
+                format!("{edit} f.properties && mv f.properties f.properties.toml"),
+            ),
+            (
+                "f.properties",
+                "[kafka]\nlisten = \"h:1\"",
+                "mv f.properties f.properties.toml".into(),
+            ),
+            ("f.properties", r"data = 'a\b'", "mv f.properties f.properties.toml".into()),
+        ] {
+            let error = parse(name, text).unwrap_err();
+            assert!(
+                error.contains(", line ") && error.ends_with(&format!(": {command}")),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn data_in_a_folder_that_is_named_with_a_comment_is_not_left_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let old = dir.path().join("a\" # fast");
+        let entries = [Property { line: 1, name: "data".into(), value: old.display().to_string() }];
+        let value = dir.path().join("a").display().to_string();
+        let pairs = [RawSetting { name: "data".into(), value, origin: String::new() }];
+        assert_eq!(check_toml_file(&entries, &pairs, Path::new("f")), Ok(()));
+
+        std::fs::create_dir(&old).unwrap();
+        std::fs::write(old.join("node.json"), "{}").unwrap();
+        let error = check_toml_file(&entries, &pairs, Path::new("f")).unwrap_err();
+        assert!(error.contains("mv -T"), "{error}");
+    }
+
+    #[test]
+    fn only_a_setting_that_is_not_utf_8_is_an_error() {
+        let cases: [(&str, &[u8]); 4] = [
+            ("f", b"data = 'a' # B\xFCro\n# B\xFCro\nrack = 'K\xF6ln'"),
+            ("f", b"data = 'a'\njoin = [ # B\xFCro\n'K\xF6ln']"),
+            ("f.properties", b"data=a\n# B\xFCro\nrack=K\xF6ln"),
+            ("f.properties", b"data=a\n! B\xFCro\nrack\xA0=b"),
+        ];
+
+        for (name, bytes) in cases {
+            let file = check(name, bytes, &[("data", "a")]);
+            let [error] = &file.undecodable[..] else { panic!("{file:?}") };
+            assert!(error.to_string().starts_with("line 3 is not UTF-8"), "{error}");
         }
     }
 }

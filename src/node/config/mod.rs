@@ -10,6 +10,7 @@ mod explanation;
 mod exposure;
 mod file_format;
 mod flags;
+mod format_mismatch;
 mod ignored;
 mod kafka;
 mod kafka_keys;

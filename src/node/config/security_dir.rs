@@ -13,7 +13,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use corelog_auth::read_saved_text;
+use corelog_auth::read_text_file;
 use corelog_base::SettingUnit;
 use corelog_cluster::{LEVEL_OF_SAFETY_RULES, SUPPORTED_FEATURE_LEVELS};
 use corelog_peers::{MutualTls, PeerCredentials, PeerTlsStage};
@@ -131,9 +131,11 @@ impl SecuritySettings {
             Some(TokenSource::Text(token)) => Ok(Some(token.clone())),
             Some(TokenSource::File(path)) => {
                 let shown = path.display();
-                let text = read_saved_text(path);
-                let text = text.with_context(|| format!("read the token in {shown}"))?;
-                text.parse::<JoinToken>()
+                // The token's parser skips stray characters, and verifies a checksum.
+                let file = read_text_file(path);
+                let file = file.with_context(|| format!("read the token in {shown}"))?;
+                file.text
+                    .parse::<JoinToken>()
                     .map(Some)
                     .map_err(|refusal| Error::new(refusal.to_string()).context(shown))
             }
@@ -153,6 +155,13 @@ impl NodeSettings {
             (None, SecurityDirChoice::Auto) => SecurityDir::find(&self.data_dir)
                 .or_else(|| token.is_some().then(|| SecurityDir::in_data_dir(&self.data_dir))),
         }
+    }
+
+    /// Returns the file with the password of the first administrator, if there is one.
+    pub(crate) fn admin_password_file(&self) -> Option<PathBuf> {
+        // Only the machine on which the cluster's authority was made has this file.
+        let generated = self.security_dir().map(|dir| dir.admin_password_path());
+        self.sasl.admin_password_file.clone().or(generated.filter(|path| path.exists()))
     }
 
     /// Returns the node's certificate as key store and the authority's as trust store, for

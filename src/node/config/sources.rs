@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use corelog_auth::read_small_file;
-use corelog_base::{DecodedText, SettingUnit};
+use corelog_auth::read_text_file;
+use corelog_base::SettingUnit;
 use corelog_cluster::broker_definitions;
 
-use super::file_format::{ConfigFile, encoding_warnings, parse_config_file};
+use super::file_format::{FileFormat, parse_config_file};
 use super::ignored::{IgnoredSetting, ignored_settings_notice};
 use super::kafka::{
     self, PROTOCOL_MAP_KEY, Translation, client_listeners, is_corelog_only_setting,
@@ -80,26 +80,21 @@ pub struct SettingsLoader {
 }
 
 impl SettingsLoader {
-    /// Loads a file in TOML or in Kafka's properties format.
+    /// Loads a file: in Kafka's format if its name ends with `.properties`, and otherwise as TOML.
     pub fn load_file(&mut self, path: &Path) {
         self.settings.is_read_from_pipe = !path.is_file();
-        let shown = path.display().to_string();
-        let bytes = read_small_file(path).map_err(|e| format!("read {shown}: {e}"));
-        let decode = |bytes: Vec<u8>| {
-            DecodedText::decode(&bytes).map_err(|reason| format!("{shown} {reason}"))
+        let shown = path.display();
+        let text = read_text_file(path).map_err(|error| format!("read {shown}: {error}"));
+        let file = match text.and_then(|text| parse_config_file(&text, path)) {
+            Ok(file) => file,
+            Err(reason) => return self.errors.push(reason),
         };
-        let file = bytes.and_then(decode).and_then(|saved| {
-            self.warnings.extend(encoding_warnings(&saved, &shown));
-            parse_config_file(&saved.text, &shown)
-        });
 
-        match file {
-            Ok(ConfigFile::Toml(pairs)) => self.apply_corelog_settings(pairs),
-            Ok(ConfigFile::Kafka { pairs, warnings }) => {
-                self.warnings.extend(warnings);
-                self.apply_kafka_file(pairs);
-            }
-            Err(reason) => self.errors.push(reason),
+        self.errors.extend(file.undecodable.iter().map(|error| format!("{shown}, {error}")));
+        self.warnings.extend(file.warnings);
+        match file.format {
+            FileFormat::Toml => self.apply_corelog_settings(file.pairs),
+            FileFormat::Properties => self.apply_kafka_file(file.pairs),
         }
     }
 
@@ -531,6 +526,13 @@ impl SettingsLoader {
         self.apply_quorum_settings();
         let hosts = self.settings.listen_addresses.values().flatten().map(|address| &address.host);
         hosts.filter(|host| needs_name_server(host)).cloned().collect()
+    }
+
+    /// Returns the valid settings that have been loaded, even if there are errors.
+    pub fn valid_settings(&self) -> NodeSettings {
+        let mut settings = self.settings.clone();
+        settings.resolve_listeners();
+        settings
     }
 
     /// Returns the settings without checking that they are consistent.

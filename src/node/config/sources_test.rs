@@ -2,10 +2,18 @@ use std::fs;
 
 use super::*;
 
-/// Loads a file with `text`, then the environment variables, then the `--set` arguments.
+/// Loads a properties file with `text`, then the environment variables, then the `--set` arguments.
 fn sources(text: &str, variables: &[(&str, &str)], sets: &[&str]) -> SettingsLoader {
+    load("server.properties", text, variables, sets)
+}
+
+fn toml_file(text: &str) -> SettingsLoader {
+    load("corelog.toml", text, &[], &[])
+}
+
+fn load(name: &str, text: &str, variables: &[(&str, &str)], sets: &[&str]) -> SettingsLoader {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("file");
+    let path = dir.path().join(name);
     fs::write(&path, text).unwrap();
 
     let mut sources = SettingsLoader::default();
@@ -41,7 +49,7 @@ fn later_sources_win() {
         ("CORELOG_PORT_9092_TCP_ADDR", "10.0.0.1"),
     ];
 
-    let loader = sources(text, &variables, &["broker.num.partitions=7"]);
+    let loader = load("corelog.toml", text, &variables, &["broker.num.partitions=7"]);
     let (settings, lines) = loader.finish("explain").unwrap();
     assert_eq!(settings.cores, crate::config::CoreChoice::Cpus(vec![0, 1]));
     assert_eq!(settings.listeners().unwrap()[0].advertised_port, 6);
@@ -104,7 +112,7 @@ fn all_errors_are_reported_together() {
 #[test]
 fn unknown_names_are_refused_in_toml() {
     let only = |text: &str, expected: &str| {
-        let lines = refused(sources(text, &[], &[]));
+        let lines = refused(toml_file(text));
         assert!(lines.len() == 1 && lines[0].contains(expected), "{lines:?}");
     };
 
@@ -112,10 +120,10 @@ fn unknown_names_are_refused_in_toml() {
     only("[kafka]\nlisen = \"a:1\"", "did you mean kafka.listen?");
     only("\"num.partitions\" = 3", "broker.num.partitions");
 
-    let (_, lines) = sources("[broker]\n\"num.io.threads\" = 3", &[], &[]).finish("").unwrap();
+    let (_, lines) = toml_file("[broker]\n\"num.io.threads\" = 3").finish("").unwrap();
     assert!(lines[0].contains("use --cores"), "{lines:?}");
 
-    let same = sources("[broker]\n\"unclean.leader.election.enable\" = false", &[], &[]);
+    let same = toml_file("[broker]\n\"unclean.leader.election.enable\" = false");
     assert!(same.finish("").unwrap().1.is_empty());
 }
 
@@ -250,7 +258,7 @@ fn a_later_address_replaces_its_own_kind_only() {
 #[test]
 fn corelogs_settings_under_broker_are_reported_as_misplaced() {
     for name in ["join", "security.dir", "log.level", "kafka.listen"] {
-        let errors = refused(sources(&format!("[broker]\n{name} = \"x\""), &[], &[]));
+        let errors = refused(toml_file(&format!("[broker]\n{name} = \"x\"")));
         let expected = format!("{name} is corelog's setting: move it above [broker]");
         assert!(errors[0].contains(&expected), "{errors:?}");
     }
@@ -260,8 +268,8 @@ fn corelogs_settings_under_broker_are_reported_as_misplaced() {
 
 #[test]
 fn a_setting_that_starts_as_kafkas_do_counts_in_a_file_without_sections() {
-    for text in ["metrics.listen = \"127.0.0.1:5\"", "node.id=1\nmetrics.listen=127.0.0.1:5"] {
-        let loader = sources(text, &[], &[]);
+    let properties = sources("node.id=1\nmetrics.listen=127.0.0.1:5", &[], &[]);
+    for loader in [toml_file("metrics.listen = \"127.0.0.1:5\""), properties] {
         assert_eq!(loader.values["metrics.listen"].text, "127.0.0.1:5");
     }
 }

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_auth::{SecretString, describe_stray_characters, random_salt, read_saved_text};
+use corelog_auth::{SecretString, describe_stray_characters, random_salt, read_value_file};
 use corelog_base::Principal;
 use corelog_broker::Broker;
 use corelog_cluster::{
@@ -34,7 +34,7 @@ impl FirstAdmin {
     /// If the file can't be read, or doesn't hold exactly one line.
     pub(super) fn from_password_file(path: &Path) -> Result<Self, Error> {
         let context = || format!("sasl.admin_password_file: {}", path.display());
-        let text = read_saved_text(path).with_context(context)?;
+        let text = read_value_file(path).with_context(context)?;
         let mut lines = text.lines().filter(|line| !line.is_empty());
         let (Some(password), None) = (lines.next(), lines.next()) else {
             return Err("it must hold one line, the password").with_context(context);

@@ -150,12 +150,8 @@ impl LoginConfig {
 
     /// Builds the logins of all listeners, and one key source per distinct OAuth configuration.
     async fn from_settings(settings: &NodeSettings) -> Result<(Self, Vec<JwksSource>), Error> {
-        let directory = settings.security_dir();
         let anchor = settings.credentials().tls.map(|tls| tls.trusted().clone());
-        // Only the machine on which the cluster's authority was made has this file.
-        let default_password_file =
-            directory.map(|directory| directory.admin_password_path()).filter(|path| path.exists());
-        let password_file = settings.sasl.admin_password_file.clone().or(default_password_file);
+        let password_file = settings.admin_password_file();
 
         let mut logins = Self {
             first_admin: password_file

@@ -24,6 +24,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use corelog_base::DecodedText;
 use corelog_base::fill_with_entropy;
 use secrecy::{ExposeSecret, SecretSlice, SecretString};
 
@@ -321,7 +322,7 @@ impl SecurityDir {
     /// If the file can't be read or written.
     pub fn load_or_create_join_secret(&self) -> Result<SecretString, SecurityDirError> {
         let path = self.files_dir().join(JOIN_SECRET_FILE);
-        let secret = stored_or_random_secret(self.read_file(&path)?.as_ref());
+        let secret = self.read_secret(&path)?.unwrap_or_else(random_secret);
         self.write_file(&path, secret.expose_secret(), PRIVATE_MODE)?;
         Ok(secret)
     }
@@ -375,8 +376,8 @@ impl SecurityDir {
     /// # Errors
     /// If a file can't be written, or a different `client.properties` exists.
     pub fn create_admin(&self) -> Result<(), SecurityDirError> {
-        let stored = self.read_file(&self.admin_password_path())?;
-        let password = stored_or_random_secret(stored.as_ref());
+        let stored = self.read_secret(&self.admin_password_path())?;
+        let password = stored.clone().unwrap_or_else(random_secret);
         let properties = self.admin_properties(&password)?;
 
         let path = self.client_properties_path();
@@ -510,16 +511,25 @@ impl SecurityDir {
     fn io_error(&self, verb: &'static str, path: &Path, source: io::Error) -> SecurityDirError {
         SecurityDirError::Io { verb, path: path.to_owned(), files_dir: self.files_dir(), source }
     }
+
+    /// Returns the text of a file without surrounding whitespace, or `None` if there is no file.
+    fn read_secret(&self, path: &Path) -> Result<Option<SecretString>, SecurityDirError> {
+        let Some(bytes) = self.read_file(path)? else {
+            return Ok(None);
+        };
+
+        let text =
+            DecodedText::decode(bytes.expose_secret(), path).and_then(DecodedText::into_value);
+        let text = text.map_err(|error| self.io_error("read", path, error.into()))?;
+        Ok(Some(text.trim().into()))
+    }
 }
 
-/// Returns the `stored` secret without surrounding whitespace, or else generates one in hex.
-fn stored_or_random_secret(stored: Option<&SecretSlice<u8>>) -> SecretString {
-    if let Some(text) = stored {
-        return String::from_utf8_lossy(text.expose_secret()).trim().into();
-    }
+/// Generates a secret of hexadecimal digits.
+fn random_secret() -> SecretString {
     let mut bytes = [0; SECRET_BYTES];
     fill_with_entropy(&mut bytes);
-    bytes.map(|byte| format!("{byte:02x}")).concat().into()
+    hex::encode(bytes).into()
 }
 
 /// Escapes `text` as an ASCII value for a Java properties file, which Java reads as Latin-1.

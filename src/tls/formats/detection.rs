@@ -10,7 +10,7 @@ use crate::error::Error;
 /// # Errors
 /// If the format is unknown, the content is corrupt, or a password is missing or wrong.
 pub(crate) fn parse_store(bytes: &[u8], request: StoreRequest<'_>) -> Result<StoreContents, Error> {
-    let text = String::from_utf8_lossy(bytes);
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     match bytes {
         [] => Err(Error::invalid_format("it is empty")),
         // The magic numbers of JKS and JCEKS.

@@ -42,6 +42,7 @@ class MinioStore(Store):
 
     name = "MinIO"
     outage = "has failed to serve"
+    key_file_name = "credentials.json"
 
     def __init__(self, folder: Path, port: int) -> None:
         super().__init__(folder, port)

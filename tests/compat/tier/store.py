@@ -33,6 +33,7 @@ class Store:
     name = "SeaweedFS"
     # The words with which corelog reports that the process is down.
     outage = "is unreachable"
+    key_file_name = "credentials"
 
     def __init__(self, folder, port):
         self.folder, self.port = Path(folder).absolute(), port
@@ -55,7 +56,7 @@ class Store:
             ]
         ]
         (self.folder / "s3.json").write_text(json.dumps({"identities": identities}))
-        self.key_file = self.folder / "credentials"
+        self.key_file = self.folder / self.key_file_name
         self.write_key_file(self.key_id, self.secret)
 
     def __enter__(self):
