@@ -51,7 +51,7 @@ impl QueryString<'_> {
 
     /// Returns whether `/api/records` has `partition=all`. Rejects that together with a search.
     pub(super) fn selects_all_partitions(&self) -> Result<bool, StatusError> {
-        if self.parameter_bytes("partition")?.as_deref() != Some(b"all") {
+        if self.parameter_bytes("partition").as_deref() != Some(b"all") {
             return Ok(false);
         }
 
@@ -135,7 +135,7 @@ impl QueryString<'_> {
             let parsed = String::from_utf8(bytes).ok().and_then(|text| text.parse().ok());
             parsed.ok_or_else(|| StatusError::Invalid(format!("{name} must be {expected}")))
         };
-        self.parameter_bytes(name)?.map(parse).transpose()
+        self.parameter_bytes(name).map(parse).transpose()
     }
 
     /// Returns the percent-decoded value of the first parameter called `name`, if any.
