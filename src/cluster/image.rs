@@ -267,6 +267,18 @@ impl MetadataImage {
         self.features.get(LEVEL_FEATURE).copied().unwrap_or(1)
     }
 
+    /// Returns whether the cluster is new, and one of the nodes that form it has not registered.
+    /// Once a cluster has formed, only registered nodes become voters.
+    pub fn is_forming(&self) -> bool {
+        self.nodes.is_empty() || self.voters().iter().any(|voter| self.node(voter.node).is_none())
+    }
+
+    /// Returns whether an earlier release has left the cluster at a feature level at which this
+    /// node doesn't serve. No replica starts until the controller has raised it.
+    pub fn needs_raise(&self) -> bool {
+        self.cluster_id().is_some() && self.feature_level() < *self.local.feature_levels().start()
+    }
+
     /// Returns each move in progress, with its topic and partition.
     pub fn moves(
         &self,

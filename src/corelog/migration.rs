@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use corelog_cli::{CommandError, FileOwner, print};
-use corelog_node::{LEVEL_OF_JOIN_TOKENS, SettingsLoader, stored_feature_level};
+use corelog_node::{FEATURE_LEVEL_MIN, SettingsLoader, stored_feature_level};
 use corelog_tls::authority::SecurityDir;
 
 use crate::serve::{env_variables, invalid_settings};
@@ -33,7 +33,7 @@ pub(crate) struct MigrateArgs {
 
 impl MigrateArgs {
     /// Moves the node's files out of `dir`, and makes root its owner. Does nothing if root already
-    /// owns it, or if the upgrade is not finalized.
+    /// owns it, or if a release that needs the directory may still start on the data.
     pub(crate) fn run(self, dir: &SecurityDir) -> Result<(), CommandError> {
         let io_failure = |path: &Path, error: io::Error| {
             CommandError::refused(format!("{}: {error}", path.display()))
@@ -49,9 +49,9 @@ impl MigrateArgs {
 
         let owner = FileOwner::for_directory(dir);
         let shown = from.display();
-        if owner.run_as(|| read_feature_level(&from.join("corelog.toml")))? < LEVEL_OF_JOIN_TOKENS {
+        if owner.run_as(|| read_feature_level(&from.join("corelog.toml")))? < FEATURE_LEVEL_MIN {
             return print(&format!(
-                "{shown} stays the service's until `corelog cluster upgrade finalize`.\n"
+                "{shown} stays the service's until the node has started with this version.\n"
             ));
         }
 

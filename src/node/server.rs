@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use corelog_admin::http::HttpState;
-use corelog_cluster::{ListenerAddress, MetadataImage, NodeEndpoint, NodeRegistration};
+use corelog_base::NodeId;
+use corelog_cluster::{
+    ListenerAddress, MetadataImage, NodeEndpoint, NodeRegistration, StaticBrokerConfig,
+};
 use corelog_front::kafka::KafkaListenerConfig;
 use corelog_front::native::NativeAddress;
 use corelog_metrics::FindingSubject;
@@ -42,6 +45,7 @@ use crate::membership::blank_members::{self, REPLACEMENT_WAITS};
 use crate::membership::formation_driver::WaitReporter;
 use crate::membership::metadata_link::{MetadataLink, MetadataLinkCoreEnd};
 use crate::membership::monitor::{IntroductionQueue, monitor_membership};
+use crate::membership::raising::{PendingRaise, supported_levels};
 use crate::membership::reclamation::ReclaimState;
 use crate::membership::rendezvous::Rendezvous;
 use crate::membership::split_brain::SplitBrainGuard;
@@ -49,6 +53,7 @@ use crate::membership::{bootstrap, discovery, duplicate, metadata_link};
 use crate::monitoring::monitor_cores;
 use crate::process::HostProcess;
 use crate::security::start::{self as security, JoiningSecurity};
+use crate::security::unsaved_credentials;
 
 /// How long a graceful shutdown may take. After that the process exits anyway, because acknowledged
 /// records are on disk.
@@ -172,11 +177,19 @@ impl<'a> Server<'a> {
         let limits = ProcessLimits::from_resources(resources);
 
         let mut dir_state = read_state_unless_removed(rt, settings).await?;
+        // This precedes the first write, which may be that of a renewed certificate.
+        if let Some(raise) = PendingRaise::find(rt, settings, &dir_state) {
+            raise.refuse_older_nodes(&unsaved_credentials(settings, raise.member())?).await?;
+        }
+
         let security = security::start(rt, settings, &mut dir_state).await?;
         let names = bootstrap::candidate_names(settings, &dir_state)?;
         let certificates = CertificateWatcher::load(settings)?;
         let logins = LoginConfig::start(settings, self.http_state, self.machine.key_set()).await?;
         let peer_address = self.resolve_peer_address(settings, &dir_state, &names).await?;
+        if let Some(raise) = PendingRaise::find(rt, settings, &dir_state) {
+            dir_state = raise.begin(peer_address.as_ref(), cores, self.http_state).await?;
+        }
 
         // Reject a host that is too small before a cluster is formed with it. The peers' core
         // counts are only a guess so far.
@@ -513,7 +526,7 @@ fn plan_from_settings(
     cores: u16,
     core_end: MetadataLinkCoreEnd,
 ) -> Result<NodePlan, Error> {
-    let local = build_static_config(settings, identity.node, cores)?;
+    let local = local_config(settings, identity.node, cores)?;
     let resolved = MetadataImage::new(Arc::clone(&local));
     let broker = resolved.broker_settings();
     let listeners = settings.listeners()?;
@@ -562,8 +575,7 @@ fn plan_from_settings(
                 host: advertised.host.clone(),
                 port: advertised.port,
             }),
-            #[cfg(debug_assertions)]
-            supported_levels: crate::planted::feature_levels(),
+            supported_levels: supported_levels(),
             ..NodeRegistration::default()
         },
         local_config: local,
@@ -586,10 +598,20 @@ fn apply_budgets(plan: &mut NodePlan, settings: &NodeSettings) -> Result<(), Err
     plan.tier_options = settings.tier.options;
     plan.listener_options.memory_bytes = settings.request_memory();
 
-    plan.local_config = build_static_config(settings, plan.node.id, plan.node.cores)?;
+    plan.local_config = local_config(settings, plan.node.id, plan.node.cores)?;
     let resolved = MetadataImage::new(Arc::clone(&plan.local_config));
     plan.listener_options.request_bytes_max = resolved.broker_settings().request_bytes_max;
     Ok(())
+}
+
+/// Builds the part of each metadata image that is this node's own.
+fn local_config(
+    settings: &NodeSettings,
+    node: NodeId,
+    cores: u16,
+) -> Result<Arc<StaticBrokerConfig>, Error> {
+    let local = build_static_config(settings, node, cores)?;
+    Ok(Arc::new(local.with_feature_levels(supported_levels())))
 }
 
 /// Returns the options of each core's log.

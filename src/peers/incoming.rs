@@ -200,8 +200,7 @@ impl EndpointInner {
         hello: &Hello,
         liveness: &ConnectionLiveness,
     ) -> Result<Infallible, ReceiveEnd> {
-        let version = *hello.versions.end();
-        let mut decoder = FrameDecoder::new(self.options.frame_bytes_max_for(version, hello.class));
+        let mut decoder = FrameDecoder::new(self.options.frame_bytes_max(hello.class));
         let (memory, traffic) = self.table.with(|nodes| {
             let node = nodes.entry(hello.node);
             (node.bulk_budget.clone(), node.traffic.clone())

@@ -8,20 +8,16 @@ use crate::receiver::TrafficClass;
 pub const CONNECTION_BUFFER_BYTES: u64 = CHUNK_BYTES as u64;
 /// The memory that TLS adds to one connection, for the records being decrypted or encrypted.
 pub const TLS_CONNECTION_BYTES: u64 = 320 << 10;
-/// The limit for long bulk frames: the largest batch that Kafka's protocol can carry, plus its
-/// envelope.
-const LONG_FRAME_BYTES_MAX: u32 = (1 << 31) + (16 << 20);
-const _: () = assert!(LONG_FRAME_BYTES_MAX < COUNTER_MARKER);
+/// The limit for bulk frames: the largest batch that Kafka's protocol can carry, plus its envelope.
+const BULK_FRAME_BYTES_MAX: u32 = (1 << 31) + (16 << 20);
+const _: () = assert!(BULK_FRAME_BYTES_MAX < COUNTER_MARKER);
 
 /// The limits of one core's peer transport. A single frame may exceed a memory limit if nothing
 /// else is counted against it, so every frame fits eventually.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransportOptions {
-    /// The size of the largest frame that every node accepts.
-    pub frame_bytes_max: u32,
-    /// The first protocol version in which a bulk frame may be as long as any batch. An older node
-    /// would close the connection, which would delay all other frames.
-    pub long_frames_version: Option<u16>,
+    pub urgent_frame_bytes_max: u32,
+    pub bulk_frame_bytes_max: u32,
     /// The memory for bulk frames from one node. A frame counts from its header until its
     /// [`crate::FrameReservation`] is dropped.
     pub received_bulk_bytes_max: u64,
@@ -34,8 +30,8 @@ pub struct TransportOptions {
 impl Default for TransportOptions {
     fn default() -> Self {
         Self {
-            frame_bytes_max: 64 << 20,
-            long_frames_version: None,
+            urgent_frame_bytes_max: 64 << 20,
+            bulk_frame_bytes_max: BULK_FRAME_BYTES_MAX,
             received_bulk_bytes_max: 16 << 20,
             queue_bytes_max: 16 << 20,
             connections_max: 4096,
@@ -44,11 +40,11 @@ impl Default for TransportOptions {
 }
 
 impl TransportOptions {
-    /// Returns the size of the largest frame to or from a node whose highest version is `version`.
-    pub(crate) fn frame_bytes_max_for(&self, version: u16, class: TrafficClass) -> u32 {
-        match self.long_frames_version {
-            Some(since) if version >= since && class == TrafficClass::Bulk => LONG_FRAME_BYTES_MAX,
-            _ => self.frame_bytes_max,
+    /// Returns the size of the largest frame of a traffic class.
+    pub(crate) fn frame_bytes_max(&self, class: TrafficClass) -> u32 {
+        match class {
+            TrafficClass::Urgent => self.urgent_frame_bytes_max,
+            TrafficClass::Bulk => self.bulk_frame_bytes_max,
         }
     }
 }

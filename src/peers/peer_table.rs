@@ -48,8 +48,6 @@ pub(crate) struct RemoteNode {
     pub(crate) alternative_addresses: Vec<SocketAddr>,
     /// The address of core 0 with which this core last connected successfully.
     pub(crate) last_good_address: Option<SocketAddr>,
-    /// The highest protocol version in the node's last hello.
-    version_max: u16,
     /// The number of cores in the node's last hello.
     cores: u16,
     pub(crate) links: BTreeMap<(CoreId, TrafficClass), OutgoingLink>,
@@ -135,7 +133,6 @@ impl PeerTable {
             location: None,
             alternative_addresses: Vec::new(),
             last_good_address: None,
-            version_max: 0,
             cores: 0,
             links: BTreeMap::new(),
             bulk_budget: Credits::new(options.received_bulk_bytes_max),
@@ -170,12 +167,6 @@ impl PeerTable {
         let link = OutgoingLink::new(bytes_max);
         node.links.insert((to.core, to.class), link.clone());
         Ok((link, true))
-    }
-
-    /// Returns the size of the largest frame that the target's version accepts.
-    pub(crate) fn frame_bytes_max(&self, to: LinkTarget) -> u32 {
-        let version = self.nodes.get(&to.node).map_or(0, |node| node.version_max);
-        self.options.frame_bytes_max_for(version, to.class)
     }
 
     /// Stores a node's location. Returns its connections whose incarnation is no longer valid.
@@ -248,7 +239,6 @@ impl PeerTable {
 
         let node = self.entry(hello.node);
         node.cores = hello.cores;
-        node.version_max = *hello.versions.end();
         node.connection_count += u32::from(is_new);
 
         Ok(ConnectionAdded {

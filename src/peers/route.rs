@@ -13,7 +13,7 @@ use crate::relay::{OutgoingFrame, RelayMailboxes, RelayOutcome};
 impl EndpointInner {
     /// Checks a frame's size, and queues it on this core's link or at its carrier core.
     pub(crate) fn route(self: &Rc<Self>, to: LinkTarget, parts: GatheredBytes) -> SendOutcome {
-        let bytes_max = self.table.with(|table| table.frame_bytes_max(to));
+        let bytes_max = self.options.frame_bytes_max(to.class);
         let Some(bytes) =
             u32::try_from(parts.total_bytes()).ok().filter(|length| *length <= bytes_max)
         else {

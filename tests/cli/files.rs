@@ -1,6 +1,6 @@
 //! Settings that decide what is kept belong to the cluster, whatever the file of one node says.
 
-use super::formation::{Node, nodes, stopped_at_level};
+use super::formation::{Node, nodes};
 use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
@@ -100,14 +100,13 @@ fn an_edit_holds_when_a_single_node_is_ready_and_in_a_cluster_once_no_file_diffe
 }
 
 #[test]
-fn an_upgrade_records_the_value_that_keeps_more() {
-    let (mut nodes, _) = stopped_at_level(2, 3);
+fn the_first_reports_record_the_value_that_keeps_more() {
+    let (mut nodes, join) = nodes(2);
     for (node, setting) in nodes.iter_mut().zip(["broker.log.retention.hours=876000", FOR_EVER]) {
-        node.start(&["-s", setting]);
+        node.join_with(&join, &["-s", setting]);
     }
     nodes.iter().for_each(Node::is_ready);
 
-    until_success(&nodes[0].kafka(), &["cluster", "upgrade", "finalize"]);
     check_warned(&nodes[0], &[1]);
     check_retention(&nodes[0], "-1");
 }

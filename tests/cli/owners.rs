@@ -91,7 +91,7 @@ fn the_folder_of_the_settings_becomes_roots_once_no_earlier_version_can_start() 
 
     let migrate = |to: &Path| security(&etc, &["migrate", "--to", to.to_str().unwrap()]);
     let owner = |path: &Path| path.metadata().unwrap().uid();
-    assert!(migrate(&to).1.contains("upgrade finalize"));
+    assert!(migrate(&to).1.contains("has started with this version"));
     assert!(owner(&etc) == SERVICE_USER && !to.exists());
 
     let mut node = Node::new();

@@ -1,5 +1,5 @@
-//! Users, ACLs and quotas in real processes: across nodes, through a recovery, and before an
-//! upgrade is finalized.
+//! Users, ACLs and quotas in real processes: across nodes, through a recovery, and on the data
+//! of a release that had none.
 
 use corelog_base::NodeId;
 use corelog_client::{Client, ClientOptions};
@@ -116,17 +116,13 @@ fn a_change_through_any_node_holds_on_all_and_survives_their_loss() {
 }
 
 #[test]
-fn an_upgrade_must_be_finalized_first() {
+fn a_node_of_a_release_without_users_has_them_at_its_first_start() {
     let mut node = Node::new();
     node.put_data(released("e170bba"));
     node.start(&[]);
     node.is_ready();
 
-    let (code, why) = create_user(&node, "ann");
-    assert_eq!(code, ErrorCode::UNSUPPORTED_VERSION);
-    assert!(why.contains("`corelog cluster upgrade finalize`"), "{why}");
-
-    until_success(&node.kafka(), &["cluster", "upgrade", "finalize"]);
+    assert_eq!(until_success(&node.kafka(), &["consume", "orders", "-e"]), "a\nb\nc\n");
     create_all(&node, "ann");
 
     node.stop();

@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::failover::until_healthy;
-use super::formation::{Node, cluster, stopped_at_level};
+use super::formation::{Node, cluster};
 use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
@@ -79,25 +79,6 @@ fn each_node_tells_of_all_and_goes_on_without_a_quorum() {
 
     let (code, _, why) = get(&first, "/api/records?topic=t", &[LOCAL]);
     assert!(code == 503 && why.contains("offline"), "{why}");
-}
-
-#[test]
-fn nodes_exchange_figures_only_once_the_upgrade_is_finalized() {
-    let (mut nodes, join) = stopped_at_level(2, 3);
-    nodes.iter_mut().for_each(|node| node.join(&join));
-    nodes.iter().for_each(Node::is_ready);
-
-    let first = nodes[0].kafka();
-    for node in &nodes {
-        until_json(&first, &["top"], |_| measured_nodes(&api(node, "/api/status")) > 0);
-    }
-
-    let status = json(&first, &["top"]);
-    assert_eq!(measured_nodes(&status), 1, "{status}");
-    assert!(until_success(&first, &["top"]).contains("until the upgrade is finalized"));
-
-    until_success(&first, &["cluster", "upgrade", "finalize"]);
-    until_json(&first, &["top"], |status| measured_nodes(status) == 2);
 }
 
 #[test]

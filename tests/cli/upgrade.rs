@@ -1,12 +1,13 @@
-//! A cluster keeps the level of an earlier version until somebody finalizes the next one.
+//! An old cluster is raised to the level of the previous release, and keeps that until somebody
+//! finalizes the next one.
 
 use super::failover::until_healthy;
 use super::formation::{Node, stopped_at_level};
 use super::until::{json, until_json, until_output, until_success};
 use super::*;
 
-/// Of the version that has written the data.
-const LEVEL_BEFORE: i64 = 3;
+/// The feature level of the previous release.
+const LEVEL_BEFORE: i64 = corelog_cluster::FEATURE_LEVEL_MIN as i64;
 const SHOW: [&str; 2] = ["cluster", "upgrade"];
 const FINALIZE: [&str; 3] = ["cluster", "upgrade", "finalize"];
 
@@ -28,7 +29,7 @@ fn check_level(nodes: &[Node], level: &Value) {
 
 #[test]
 fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
-    let (mut nodes, join) = stopped_at_level(3, LEVEL_BEFORE);
+    let (mut nodes, join) = stopped_at_level(3, 3);
     nodes.iter_mut().for_each(|node| node.join(&join));
     nodes.iter().for_each(Node::is_ready);
     let first = nodes[0].kafka();
@@ -44,10 +45,6 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     assert!(next.as_i64() > Some(LEVEL_BEFORE), "{next}");
     let told = until_success(&first, &SHOW);
     assert!(told.contains("Each node can still go back"), "{told}");
-
-    // A warning leaves the exit code 0.
-    let told = until_success(&first, &["cluster", "health"]);
-    assert!(told.contains("warning: feature level 5 is not finalized"), "{told}");
 
     // A node that is away may come back with the version before.
     nodes[2].kill();
@@ -83,8 +80,6 @@ fn the_level_rises_once_it_is_finalized_with_all_nodes_there() {
     let told = until_success(&first, &SHOW);
     assert!(told.contains("the highest that its nodes support"), "{told}");
     until_healthy(&first);
-    let told = until_success(&first, &["cluster", "health"]);
-    assert!(!told.contains("not finalized"), "{told}");
 
     let read = until_success(&nodes[2].kafka(), &["consume", "orders", "-e"]);
     assert_eq!(read, "a\nb\nc\n");

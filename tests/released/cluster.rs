@@ -15,6 +15,7 @@ use corelog_faults::{ChildGuard, pause};
 use serde_json::{Value, json};
 
 use crate::node::{BINARY, NodeClient, spawn_node, stop_node};
+use crate::raising::{kill_first_starts, raised_level};
 use crate::{compare, groups, records, unpack};
 
 pub(crate) const MEMBERS: [u16; 3] = [1, 2, 3];
@@ -140,7 +141,7 @@ async fn until_healthy() {
 }
 
 /// The exit code of a node that must not serve.
-async fn refusal(mut process: ChildGuard) -> i32 {
+pub(crate) async fn refusal(mut process: ChildGuard) -> i32 {
     let since = Instant::now();
     loop {
         if let Some(status) = process.try_wait().unwrap() {
@@ -160,6 +161,9 @@ pub(crate) async fn together(facts: &Value, variant: &str) {
     let expected = &facts["variants"][variant];
     let name = format!("{} {variant}", facts["name"]);
 
+    if variant == "killed" {
+        kill_first_starts(&data(1), || MEMBERS.map(start_member)).await;
+    }
     let mut running = BTreeMap::from(MEMBERS.map(|n| (n, start_member(n))));
     assert!(running.values_mut().all(ChildGuard::wait_until_ready), "{name}");
     until_healthy().await;
@@ -248,11 +252,16 @@ pub(crate) fn check_kept_logs(name: &str, data: &Path, sums: &Value) {
     }
 }
 
+/// Asserts that the cluster has its feature level or, if that is older, the previous release's.
+async fn check_level(name: &str, node: u16, expected: &Value) {
+    let upgrade = until(node, "cluster upgrade --format json").await;
+    let upgrade: Value = serde_json::from_str(&upgrade).unwrap();
+    assert_eq!(upgrade["level"], raised_level(expected), "{name}");
+}
+
 /// Who the cluster is, its level, its nodes with their settings, and where the replicas are.
 async fn check_cluster(name: &str, node: &NodeClient, expected: &Value) {
-    let upgrade = until(1, "cluster upgrade --format json").await;
-    let upgrade: Value = serde_json::from_str(&upgrade).unwrap();
-    assert_eq!(upgrade["level"], expected["level"], "{name}");
+    check_level(name, 1, expected).await;
 
     let metadata = node.client.metadata(TopicFilter::All).await.unwrap();
     assert_eq!(expected["cluster_id"], json!(metadata.cluster_id), "{name}");
@@ -305,6 +314,7 @@ pub(crate) async fn alone(facts: &Value, variant: &str) {
         let mut process = start(facts, variant, &data, id);
         assert!(process.wait_until_ready(), "{name}");
         let node = NodeClient::connect(port(id)).await;
+        check_level(&name, id, &facts["variants"][variant]).await;
 
         let mut expected = held_by(&facts["variants"][variant], id);
         if let Some(hanging) = expected.pointer_mut("/topics/hanging/partitions/0") {

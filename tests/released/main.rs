@@ -5,6 +5,7 @@ mod groups;
 mod mirror;
 mod node;
 mod pair;
+mod raising;
 mod records;
 mod recovered;
 mod registry;
@@ -107,7 +108,7 @@ fn facts_of(archive: &str) -> Value {
 fn archives() -> (Vec<Value>, Vec<Value>) {
     let files = fs::read_dir(folder()).unwrap();
     let files = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    // This archive has no JSON: `tests/cli/upgrade.rs` opens it.
+    // This archive has no JSON: `tests/cli/policy.rs` opens it.
     let files = files.filter(|file| file != "e170bba.tar.gz");
     let facts = files.filter_map(|file| file.strip_suffix(".tar.gz").map(facts_of));
     let of_clusters = ["nodes", "secure", "mirror", "tiered", "recovered", "registry"];

@@ -13,7 +13,8 @@ use corelog_wire::kafka::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use crate::cluster::{command_at, port, until, until_done};
-use crate::node::{BINARY, NodeClient, RESPONSE_TIMEOUT, spawn_node, stop_node};
+use crate::node::{BINARY, NodeClient, RESPONSE_TIMEOUT, spawn_single_node, stop_node};
+use crate::raising::raised_level;
 use crate::{groups, records, secure, unpack};
 
 /// The two clusters have the ports of these nodes.
@@ -83,7 +84,7 @@ impl<'a> Side<'a> {
 
         let started = Instant::now();
         let flags = [&["--cores", "1", "--listen-peers", peers], flags].concat();
-        let mut process = spawn_node(data, port(number), &Value::Null, &flags);
+        let mut process = spawn_single_node(data, port(number), &Value::Null, &flags).await;
         assert!(process.wait_until_ready(), "{folder} opens");
 
         eventually("a new `clock`", async || believed_ms(data) != stored_ms).await;
@@ -109,7 +110,7 @@ impl<'a> Side<'a> {
         groups::check(name, node, expected).await;
 
         let level = node.client.describe_feature(NodeId(1), LEVEL_FEATURE).await.unwrap();
-        assert_eq!(json!(level.unwrap().finalized), expected["level"], "{name}");
+        assert_eq!(json!(level.unwrap().finalized), raised_level(expected), "{name}");
         assert_eq!(roles(node).await, expected["roles"], "{name}");
         assert_eq!(mechanisms(node).await, expected["users"], "{name}");
 

@@ -14,6 +14,8 @@ use corelog_faults::{ChildGuard, ServeCommand};
 use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
+use crate::raising::kill_first_starts;
+
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_corelog");
 /// How long a leader or a coordinator may take to become available.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -40,11 +42,36 @@ pub(crate) fn spawn_node(
     settings: &Value,
     arguments: &[&str],
 ) -> ChildGuard {
+    serve_command(dir, port, settings, arguments).spawn().unwrap()
+}
+
+/// Starts a single broker like [`spawn_node`]. In the variant `killed` of an archive, the first
+/// start is killed several times before.
+pub(crate) async fn spawn_single_node(
+    dir: &Path,
+    port: u16,
+    settings: &Value,
+    arguments: &[&str],
+) -> ChildGuard {
+    let spawn = || spawn_node(dir, port, settings, arguments);
+    if dir.iter().any(|folder| folder == "killed") {
+        kill_first_starts(dir, || [spawn()]).await;
+    }
+    spawn()
+}
+
+/// Returns the command that [`spawn_node`] runs.
+pub(crate) fn serve_command(
+    dir: &Path,
+    port: u16,
+    settings: &Value,
+    arguments: &[&str],
+) -> ServeCommand {
     let mut serve = ServeCommand::new(BINARY).listen_at("127.0.0.1", port).any_cores();
     for (key, value) in settings.as_object().into_iter().flatten() {
         serve = serve.set(key, value.as_str().unwrap());
     }
-    serve.data(dir).args(arguments).spawn().unwrap()
+    serve.data(dir).args(arguments)
 }
 
 /// Stops a broker with SIGTERM, and asserts that it exits with code 0.
@@ -58,7 +85,8 @@ impl NodeClient {
     /// to it.
     pub(crate) async fn start(dir: &Path, cores: &str, expected: &Value) -> (ChildGuard, Self) {
         let port = corelog_faults::free_ports();
-        let mut process = spawn_node(dir, port, &expected["file"], &["--cores", cores]);
+        let mut process =
+            spawn_single_node(dir, port, &expected["file"], &["--cores", cores]).await;
         assert!(process.wait_until_ready(), "the broker did not start on {}", dir.display());
 
         (process, Self::connect(port).await)

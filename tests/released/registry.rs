@@ -9,7 +9,7 @@ use corelog_faults::{http_get, pause};
 use serde_json::{Value, json};
 
 use crate::cluster::until_done;
-use crate::node::{BINARY, RESPONSE_TIMEOUT, spawn_node, stop_node};
+use crate::node::{BINARY, RESPONSE_TIMEOUT, spawn_single_node, stop_node};
 use crate::unpack;
 
 const KAFKA_PORT: u16 = 23810;
@@ -20,7 +20,8 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
     let dir = unpack(facts, &[variant]);
     let expected = &facts["variants"][variant];
     let settings = json!({ "registry.listen": REGISTRY });
-    let mut process = spawn_node(&dir.path().join(variant), KAFKA_PORT, &settings, &[]);
+    let mut process =
+        spawn_single_node(&dir.path().join(variant), KAFKA_PORT, &settings, &[]).await;
     assert!(process.wait_until_ready());
 
     check_answers(expected).await;

@@ -3,23 +3,31 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use corelog_base::{Offset, PartitionIndex};
 use corelog_client::{
-    AclResource, Error, NewTopic, Properties, Security, TopicFilter, TopicPartition,
+    AclResource, Client, ClientOptions, Error, NewTopic, Properties, Security, TopicFilter,
+    TopicPartition,
 };
-use corelog_faults::ChildGuard;
+use corelog_faults::{ChildGuard, ServeCommand, pause};
 use corelog_wire::kafka::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::cluster::{MEMBERS, command_at, port, until_done};
-use crate::node::{BINARY, NodeClient, spawn_node, stop_node};
+use crate::cluster::{MEMBERS, command_at, port, refusal, until_done};
+use crate::node::{BINARY, NodeClient, RESPONSE_TIMEOUT, serve_command, stop_node};
+use crate::raising::{file_contents, kill_first_starts};
 use crate::{records, unpack};
 
 /// 45 s of the lowest quota, of which 10 s are free. The debt shrinks while the write is committed,
 /// but outlasts the request's timeout of 30 s. So the response has a throttle time on a machine of
 /// any speed.
 const BULKY_BYTES: usize = 900_000;
+
+/// The pause between two probes of a node that starts.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a node must deny a probe. A start that is killed may serve for a moment too.
+const DENIALS_MIN: u32 = 10;
 
 /// User, mechanism and password.
 type Login<'a> = [&'a str; 3];
@@ -32,16 +40,27 @@ struct Clients<'a> {
 }
 
 pub(crate) async fn check(facts: &Value, variant: &str) {
+    // Only a build with assertions can imitate an earlier release.
+    if cfg!(debug_assertions) {
+        check_mistaken_roll(facts, variant).await;
+    }
+
     let unpacked = unpack(facts, &[variant]);
     let dir = unpacked.path().join(variant);
     let expected = &facts["variants"][variant];
 
-    let mut running = MEMBERS.map(|node| start(facts, &dir, node));
-    assert!(running.iter_mut().all(ChildGuard::wait_until_ready));
-    let keys = dir.join("security1");
-    assert_eq!(stages(&keys).await, expected["stages"]);
+    let clients = Clients { keys: dir.join("security1"), expected };
 
-    let clients = Clients { keys, expected };
+    let probes = MEMBERS.map(|node| tokio::spawn(clients.probe_until_denied(node)));
+    let start = || MEMBERS.map(|node| command(facts, &dir, node).spawn().unwrap());
+    kill_first_starts(&dir.join("node1"), start).await;
+    let mut running = start();
+    assert!(running.iter_mut().all(ChildGuard::wait_until_ready));
+    for probe in probes {
+        probe.await.unwrap();
+    }
+
+    assert_eq!(stages(&clients.keys).await, expected["stages"]);
     for node in MEMBERS {
         clients.until(node, "cluster health").await;
     }
@@ -72,7 +91,24 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
     running.into_iter().for_each(stop_node);
 }
 
-fn start(facts: &Value, dir: &Path, node: u16) -> ChildGuard {
+/// Starts node 3 beside two nodes that imitate the archive's release. It must exit without a change
+/// to its files, although its certificate has expired.
+async fn check_mistaken_roll(facts: &Value, variant: &str) {
+    let unpacked = unpack(facts, &[variant]);
+    let dir = unpacked.path().join(variant);
+    let mut older = [1, 2].map(|node| {
+        let serve = command(facts, &dir, node).with(|serve| serve.env("PLANTED_LEVEL_MAX", "5"));
+        serve.spawn().unwrap()
+    });
+    assert!(older.iter_mut().all(ChildGuard::wait_until_ready));
+
+    let files = || ["node3", "security3"].map(|folder| file_contents(&dir.join(folder)));
+    let before = files();
+    assert_eq!(refusal(command(facts, &dir, 3).spawn().unwrap()).await, 1);
+    assert!(files() == before, "the refused start has changed a file");
+}
+
+fn command(facts: &Value, dir: &Path, node: u16) -> ServeCommand {
     let name = |node: u16| facts["secure"][node.to_string()]["name"].as_str().unwrap();
     let own = name(node);
     let join = MEMBERS.map(name).join(",");
@@ -82,7 +118,7 @@ fn start(facts: &Value, dir: &Path, node: u16) -> ChildGuard {
     let [data, keys] = ["node", "security"].map(|kind| dir.join(format!("{kind}{node}")));
     let mut more: Vec<&str> = line.split(' ').collect();
     more.extend(["--security-dir", keys.to_str().unwrap()]);
-    spawn_node(&data, port(node), &Value::Null, &more)
+    serve_command(&data, port(node), &Value::Null, &more)
 }
 
 /// The first three columns of a row.
@@ -115,12 +151,29 @@ impl Clients<'_> {
         login: Login<'_>,
         client_id: &str,
     ) -> Result<NodeClient, Error> {
-        let mut properties = Properties::new();
-        for (key, value) in self.settings(login) {
-            properties.set(key, value);
-        }
-        let security = Security::from_properties(&properties).unwrap();
-        NodeClient::connect_as(port(node), client_id, security).await
+        NodeClient::connect_as(port(node), client_id, security(self.settings(login))).await
+    }
+
+    /// Returns a task that requests a topic from a node again and again: as an anonymous client with
+    /// and without TLS, and as a user whom the ACLs deny it. None may ever get it. The task ends
+    /// when the node has started and denied that user [`DENIALS_MIN`] times.
+    fn probe_until_denied(&self, node: u16) -> impl Future<Output = ()> + use<> {
+        let denied = self.settings(self.logins("nobody")[0]);
+        let anonymous = [("security.protocol", "SSL".to_owned()), denied[1].clone()];
+        let clients = [Security::plaintext(), security(anonymous), security(denied)];
+
+        let probing = async move {
+            let mut denials = 0;
+            while denials < DENIALS_MIN {
+                for security in &clients {
+                    let error = describe_once(node, security.clone(), "orders-eu").await;
+                    let code = error.expect_err("a client without an ACL gets a topic").code();
+                    denials += u32::from(code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+                }
+                pause(PROBE_INTERVAL).await;
+            }
+        };
+        async { tokio::time::timeout(RESPONSE_TIMEOUT, probing).await.unwrap() }
     }
 
     async fn of(&self, user: &str, client_id: &str) -> NodeClient {
@@ -167,6 +220,26 @@ impl Clients<'_> {
             assert_eq!(row[3], outcome.throttle_time_ms > 0, "{row}");
         }
     }
+}
+
+fn security(settings: impl IntoIterator<Item = (&'static str, String)>) -> Security {
+    let mut properties = Properties::new();
+    for (key, value) in settings {
+        properties.set(key, value);
+    }
+    Security::from_properties(&properties).unwrap()
+}
+
+/// Connects to a node and requests a topic's metadata, without retries.
+async fn describe_once(node: u16, security: Security, topic: &str) -> Result<(), Error> {
+    let options = ClientOptions {
+        connect_timeout: Duration::from_secs(2),
+        retry_for: Duration::ZERO,
+        ..ClientOptions::default()
+    };
+    let address = [format!("127.0.0.1:{}", port(node))];
+    let client = Client::connect_secure(&address, options, security).await?;
+    client.topics(TopicFilter::Named(&[topic])).await.map(drop)
 }
 
 async fn stages(keys: &Path) -> Value {

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use crate::cluster::{command_at, port, until};
 use crate::mirror::{DESTINATION, SOURCE, eventually, roles};
-use crate::node::{NodeClient, spawn_node, stop_node};
+use crate::node::{NodeClient, spawn_single_node, stop_node};
+use crate::raising::raised_level;
 use crate::{compare, pair, records, unpack};
 
 /// The new cluster into which topics are restored has the ports of this node.
@@ -68,7 +69,7 @@ pub(crate) async fn check(facts: &Value, variant: &str) {
 pub(crate) async fn compare_side(name: &str, node: &NodeClient, expected: &Value) {
     node.check_identity(name, expected).await;
     let level = node.client.describe_feature(NodeId(1), LEVEL_FEATURE).await;
-    assert_eq!(expected["level"], json!(level.unwrap().unwrap().finalized));
+    assert_eq!(raised_level(expected), json!(level.unwrap().unwrap().finalized));
 
     let mut expected = expected.clone();
     expected["producers"] = json!(expected["producers"].as_array().unwrap_or(&Vec::new()));
@@ -100,7 +101,7 @@ impl<'a> TieredSite<'a> {
         arguments.extend(common.split(' ').chain(flags.split_whitespace()));
 
         let data = self.dir.join(folder);
-        let mut process = spawn_node(&data, port(number), &Value::Null, &arguments);
+        let mut process = spawn_single_node(&data, port(number), &Value::Null, &arguments).await;
         assert!(process.wait_until_ready(), "{folder} opens");
         (process, NodeClient::connect(port(number)).await)
     }

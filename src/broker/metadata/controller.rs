@@ -12,7 +12,9 @@ use corelog_base::{
     CollectTree, CoreId, EntryKind, GroupId, LogEntry, LogIndex, Monotonic, NodeId, RaftMember,
 };
 use corelog_base::{LogStart, Offset, Term, TimestampMs};
-use corelog_cluster::{MetadataImage, MetadataRecord, ObservedState, plan_maintenance};
+use corelog_cluster::{
+    MetadataImage, MetadataRecord, ObservedState, plan_bootstrap, plan_maintenance,
+};
 use corelog_consensus::{Consensus, ConsensusInput, RaftRole};
 
 use super::ReplayedMetadata;
@@ -54,6 +56,9 @@ pub(crate) struct Controller {
     /// Whether this node leads and has committed an entry as the leader, so that it can plan
     /// changes.
     is_ready: bool,
+    /// The offset that the commit must reach (exclusive) until this leader has raised the feature
+    /// level. Until then, the metadata counts as current on no node, so no replica starts.
+    raise_end: Option<Offset>,
     /// The offset of the next proposal.
     next_offset: Offset,
     /// The index of the last committed entry that was published to the cores.
@@ -124,6 +129,7 @@ impl Controller {
             planned_image: MetadataImage::default(),
             is_leader: false,
             is_ready: false,
+            raise_end: None,
             next_offset: Offset(0),
             applied_index: replay.applied_index,
             snapshot_index: start.unwrap_or(LogIndex(1)),
@@ -207,6 +213,7 @@ impl Controller {
     fn stop_planning(&mut self) {
         self.is_leader = false;
         self.is_ready = false;
+        self.raise_end = None;
         self.snapshot_proposed = false;
     }
 
@@ -220,9 +227,13 @@ impl Controller {
 
     /// Starts planning from the committed image, once this leader has committed an entry of its own
     /// term. Returns the update that reports the metadata as current.
+    ///
+    /// If the feature level needs a raise, that is the first proposal, so no change is planned below
+    /// it. The update then follows its commit.
     pub(crate) fn handle_leader_ready(
         &mut self,
         committed: &MetadataImage,
+        effects: &mut Effects,
     ) -> Vec<PublishedUpdate> {
         // A single replica that gains members continues in a new term, and gets here again. It has
         // lost nothing and may have uncommitted proposals, so it keeps its planned image.
@@ -231,7 +242,18 @@ impl Controller {
             self.is_ready = true;
         }
 
-        vec![self.publish(UpdateContent::Complete, Vec::new())]
+        if self.planned_image.needs_raise()
+            && let Some(cluster) = self.planned_image.cluster_id()
+        {
+            let records = plan_bootstrap(&self.planned_image, cluster, &self.bootstrap_voters);
+            self.propose_automatic_changes(&records, effects);
+            self.raise_end = Some(self.next_offset);
+        }
+
+        match self.raise_end {
+            Some(_) => Vec::new(),
+            None => self.publish_caught_up(),
+        }
     }
 
     /// Returns the image that includes all uncommitted proposals, or `None` unless this node is the
@@ -339,17 +361,21 @@ impl Controller {
         self.is_planning_due = false;
 
         let records = plan_maintenance(&self.planned_image, self.observer.observed());
-        if records.is_empty() {
-            return;
+        if !records.is_empty() {
+            self.propose_automatic_changes(&records, effects);
         }
+    }
 
-        for record in &records {
+    /// Logs and proposes records that no request has asked for, and applies them to the planned
+    /// image.
+    fn propose_automatic_changes(&mut self, records: &[MetadataRecord], effects: &mut Effects) {
+        for record in records {
             log_automatic_change(record);
             // The returned change is ignored, because groups start only from committed records.
             let _ = self.planned_image.apply(record);
         }
 
-        self.propose(&records, effects);
+        self.propose(records, effects);
     }
 
     /// Proposes `records` to the metadata group as one entry, which takes one offset.
@@ -370,14 +396,15 @@ impl Controller {
     /// log.
     ///
     /// # Errors
-    /// `NotController` unless this node is the active controller.
+    /// `NotController` unless this node is the active controller, and has committed any raise of
+    /// the feature level.
     pub(crate) fn describe_quorum(
         &self,
         last_index: Option<LogIndex>,
         voters: &[RaftMember],
     ) -> Result<QuorumStatus, Error> {
         let last_index = match last_index {
-            Some(index) if self.is_ready => index,
+            Some(index) if self.is_ready && self.raise_end.is_none() => index,
             _ => return Err(self.not_controller_error()),
         };
 
@@ -425,6 +452,9 @@ impl Controller {
             });
             let is_snapshot = matches!(records.first(), Some(MetadataRecord::Snapshot(_)));
             published.push(self.publish(UpdateContent::Records(records), replies));
+            if self.raise_end.take_if(|end| *end <= entry.next_offset).is_some() {
+                published.extend(self.publish_caught_up());
+            }
 
             if is_snapshot && let Some(term_before) = term_at(LogIndex(entry.index.0 - 1)) {
                 self.snapshot_index = entry.index;
@@ -509,8 +539,8 @@ impl Controller {
         self.applied_index
     }
 
-    /// Returns the update that reports the metadata as current. Called once this follower has
-    /// applied all that was committed when it queried the leader.
+    /// Returns the update that reports the metadata as current. Called once this replica has
+    /// applied all that the leader had committed.
     pub(crate) fn publish_caught_up(&mut self) -> Vec<PublishedUpdate> {
         vec![self.publish(UpdateContent::Complete, Vec::new())]
     }

@@ -21,7 +21,7 @@ fn leader(voter_count: i32) -> Controller {
 
     let (mut controller, _) = Controller::new(NODE, 1, voters.collect(), &replay);
     change_leader(&mut controller, NODE, 1);
-    controller.handle_leader_ready(&replay.image);
+    controller.handle_leader_ready(&replay.image, &mut Effects::default());
     controller
 }
 
@@ -85,13 +85,13 @@ fn a_leader_that_gets_others_knows_what_it_has_proposed() {
     let planned = controller.planned_image.clone();
 
     change_leader(&mut controller, NODE, 2);
-    controller.handle_leader_ready(&MetadataImage::default());
+    controller.handle_leader_ready(&MetadataImage::default(), &mut Effects::default());
     assert_eq!(controller.planned_image, planned);
 
     // Another node may have led meanwhile.
     change_leader(&mut controller, NodeId(2), 3);
     change_leader(&mut controller, NODE, 4);
-    controller.handle_leader_ready(&MetadataImage::default());
+    controller.handle_leader_ready(&MetadataImage::default(), &mut Effects::default());
     assert_ne!(controller.planned_image, planned);
 }
 

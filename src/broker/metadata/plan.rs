@@ -5,10 +5,10 @@ use corelog_base::{PartitionIndex, RaftMember, TimestampMs, TopicId};
 use corelog_cluster::{
     AdmissionRequest, ClusterId, Error as PlanError, ErrorKind, MetadataImage, MetadataRecord,
     MirrorRequest, NodeRegistration, ObservedState, PolicyRequest, TopicSpec, plan_add_partitions,
-    plan_admit, plan_automatic_upgrade, plan_bootstrap, plan_config_file_report, plan_configs,
-    plan_create_topic, plan_delete_topic, plan_finalize_upgrade, plan_force_reconfigure,
-    plan_mirror, plan_move_completion, plan_node_state, plan_policy, plan_producer_ids,
-    plan_reassign, plan_register_node, plan_replication_factor, plan_tier,
+    plan_admit, plan_bootstrap, plan_config_file_report, plan_configs, plan_create_topic,
+    plan_delete_topic, plan_finalize_upgrade, plan_force_reconfigure, plan_mirror,
+    plan_move_completion, plan_node_state, plan_policy, plan_producer_ids, plan_reassign,
+    plan_register_node, plan_replication_factor, plan_tier,
 };
 
 use crate::api::admin::{AdminReply, AdminRequest, CreatedTopic};
@@ -235,8 +235,7 @@ impl<'a> RequestPlanner<'a> {
         self.finish(AdminReply::Done(outcomes))
     }
 
-    /// Plans a node's registration. Forms the cluster first if there is none, and then raises the
-    /// feature level if that is due.
+    /// Plans a node's registration. Forms the cluster first if there is none.
     fn register(
         mut self,
         cluster: ClusterId,
@@ -245,8 +244,7 @@ impl<'a> RequestPlanner<'a> {
     ) -> PlannedChange {
         let outcome = self
             .plan_part(|image| Ok(plan_bootstrap(image, cluster, voters)))
-            .and_then(|()| self.plan_part(|image| plan_register_node(image, node)))
-            .and_then(|()| self.plan_part(|image| Ok(plan_automatic_upgrade(image))));
+            .and_then(|()| self.plan_part(|image| plan_register_node(image, node)));
         self.finish(AdminReply::Done(vec![outcome]))
     }
 

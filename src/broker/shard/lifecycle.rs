@@ -85,9 +85,12 @@ impl Shard {
     }
 
     /// Notifies all cores that the metadata is current. Called once this follower has applied all
-    /// that was committed when it queried the leader.
+    /// that was committed when it queried the leader. Does nothing if that leader runs an earlier
+    /// release, which has not raised the feature level.
     pub(crate) fn handle_caught_up(&mut self, effects: &mut Effects) {
-        if let Some(controller) = &mut self.controller {
+        if let Some(controller) = &mut self.controller
+            && !self.image.needs_raise()
+        {
             let updates = controller.publish_caught_up();
             self.publish_updates(updates, effects);
         }

@@ -160,7 +160,7 @@ impl Shard {
     fn handle_leader_ready(&mut self, group: GroupId, effects: &mut Effects) {
         match &mut self.controller {
             Some(controller) if group == GroupId::METADATA => {
-                let updates = controller.handle_leader_ready(&self.image);
+                let updates = controller.handle_leader_ready(&self.image, effects);
                 self.publish_updates(updates, effects);
             }
             _ => {

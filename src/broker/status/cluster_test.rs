@@ -1,7 +1,7 @@
 use corelog_base::{LeaderEpoch, TopicId};
 use corelog_cluster::{
     ClusterId, MetadataRecord, MoveReason, ObservedState, PartitionMove, TopicSpec, plan_bootstrap,
-    plan_create_topic, plan_register_node,
+    plan_create_topic,
 };
 
 use super::*;
@@ -27,7 +27,7 @@ fn cluster() -> MetadataImage {
             cores: 1,
             ..NodeRegistration::default()
         };
-        apply(plan_register_node(&image, &node).unwrap(), &mut image);
+        apply(vec![MetadataRecord::Node(node)], &mut image);
     }
 
     let spec =

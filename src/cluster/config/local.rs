@@ -1,6 +1,7 @@
 //! The broker configs from the local node's configuration file.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use corelog_base::{CollectTree, NodeId};
 
@@ -8,25 +9,44 @@ use super::{
     CORDONED_LOG_DIRS, ConfigAccess, ConfigLayers, REGISTRY_ID_FLOOR, broker_definition,
     broker_definitions, is_cluster_wide, nearest_name,
 };
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, SUPPORTED_FEATURE_LEVELS};
 
 /// The local node's id and its static broker configs, by their Kafka names. They are not part of
 /// the cluster metadata, which records only the values of cluster-wide settings.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StaticBrokerConfig {
     node: NodeId,
     configs: BTreeMap<&'static str, String>,
+    feature_levels: RangeInclusive<u16>,
+}
+
+impl Default for StaticBrokerConfig {
+    fn default() -> Self {
+        Self::new(NodeId::default())
+    }
 }
 
 impl StaticBrokerConfig {
     pub fn new(node: NodeId) -> Self {
-        Self { node, configs: BTreeMap::new() }
+        Self { node, configs: BTreeMap::new(), feature_levels: SUPPORTED_FEATURE_LEVELS }
     }
 
     /// Returns the same configs with a different node id.
     #[must_use]
     pub fn with_node(self, node: NodeId) -> Self {
         Self { node, ..self }
+    }
+
+    /// Returns the same configs for a node that supports other feature levels, as in a test that
+    /// imitates an earlier release.
+    #[must_use]
+    pub fn with_feature_levels(self, feature_levels: RangeInclusive<u16>) -> Self {
+        Self { feature_levels, ..self }
+    }
+
+    /// Returns the feature levels at which this node serves.
+    pub(crate) fn feature_levels(&self) -> &RangeInclusive<u16> {
+        &self.feature_levels
     }
 
     pub fn node(&self) -> NodeId {

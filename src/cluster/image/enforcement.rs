@@ -9,10 +9,7 @@ use corelog_base::NodeId;
 
 use super::MetadataImage;
 use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
-use crate::record::{
-    LEVEL_OF_ENFORCEMENT, LEVEL_OF_POLICY, MetadataRecord, NodeRegistration,
-    SUPPORTED_FEATURE_LEVELS,
-};
+use crate::record::{MetadataRecord, NodeRegistration};
 
 /// The feature name that sets the [`AclScope`] in UpdateFeatures: level 1 is [`AclScope::Cluster`],
 /// and level 0 is [`AclScope::PerNode`]. It is also the key of the security entry.
@@ -46,10 +43,9 @@ impl MetadataImage {
         }
     }
 
-    /// Returns the ACL mode that a node has reported. Returns `None` if it has not reported, or has
-    /// been downgraded to a version that doesn't report.
+    /// Returns the ACL mode that a node has reported. Returns `None` if it has not reported.
     pub fn node_acl_mode(&self, node: NodeId) -> Option<NodeAclMode> {
-        self.node(node).filter(|node| reports_acl_mode(node))?;
+        self.node(node)?;
         match self.security_entries().get(&acl_mode_key(node))? {
             [0] => Some(NodeAclMode::Open),
             _ => Some(NodeAclMode::Enforcing),
@@ -65,9 +61,9 @@ impl MetadataImage {
     /// Returns the request with which a node reports its ACL mode to the controller, or `None` if
     /// no report is due. A cluster in which no node has ever enforced ACLs stores no modes.
     pub fn acl_mode_report(&self, node: NodeId, mode: NodeAclMode) -> Option<PolicyRequest> {
-        let is_due = self.feature_level() >= LEVEL_OF_POLICY
+        let is_due = !self.is_forming()
             && (mode == NodeAclMode::Enforcing || self.has_acl_modes())
-            && self.node(node).is_some_and(reports_acl_mode)
+            && self.node(node).is_some()
             && self.node_acl_mode(node) != Some(mode);
         is_due.then(|| self.set_entry_request(&acl_mode_key(node), mode as u8))
     }
@@ -80,7 +76,7 @@ impl MetadataImage {
     /// Plans the records that update the [`AclScope`] from the nodes' reported modes, and that
     /// delete the modes of removed nodes.
     pub fn plan_acl_scope(&self) -> Vec<MetadataRecord> {
-        if self.feature_level() < LEVEL_OF_ENFORCEMENT || !self.has_acl_modes() {
+        if self.is_forming() || !self.has_acl_modes() {
             return Vec::new();
         }
 
@@ -109,21 +105,10 @@ impl MetadataImage {
         records
     }
 
-    /// Returns whether the cluster is new and still at its initial feature level. The level is
-    /// raised once all nodes have registered.
-    pub fn is_forming(&self) -> bool {
-        self.feature_level() <= *SUPPORTED_FEATURE_LEVELS.start()
-            && self.nodes().all(|node| *node.supported_levels.end() >= LEVEL_OF_POLICY)
-    }
-
     /// Returns whether the set of users can be relied on. It can't while some node may still create
     /// the first administrator. Such a node reports its ACL mode only afterwards.
     pub fn are_users_known(&self) -> bool {
-        let is_awaited = |node: &NodeRegistration| {
-            self.feature_level() >= LEVEL_OF_POLICY
-                && reports_acl_mode(node)
-                && self.node_acl_mode(node.id).is_none()
-        };
+        let is_awaited = |node: &NodeRegistration| self.node_acl_mode(node.id).is_none();
         self.users().has_ever_had_user()
             || self.acl_scope().is_some()
             || !(self.is_forming() || self.nodes().any(is_awaited))
@@ -139,11 +124,6 @@ impl MetadataImage {
         let expected = self.security_entries().get(key).map(<[u8]>::to_vec);
         PolicyRequest::set_entry(key, expected, Some(vec![value]))
     }
-}
-
-/// Returns whether the node runs a version that reports its ACL mode.
-fn reports_acl_mode(node: &NodeRegistration) -> bool {
-    *node.supported_levels.end() >= LEVEL_OF_ENFORCEMENT
 }
 
 /// Returns the key of the security entry with a node's ACL mode.

@@ -6,7 +6,7 @@ use super::MetadataImage;
 use crate::ClusterId;
 use crate::config::is_cluster_wide;
 use crate::record::{
-    FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, MetadataSnapshot, NodeState, OffsetFloor,
+    FEATURE_LEVEL_MIN, LEVEL_FEATURE, MetadataRecord, MetadataSnapshot, NodeState, OffsetFloor,
 };
 use crate::tiering_settings::{
     DELETION_REQUESTED, REMOTE_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, is_flag_set,
@@ -61,7 +61,7 @@ impl MetadataImage {
         // This resets the default replication factor to 1.
         snapshot.peak_node_count = 1;
 
-        snapshot.features.insert(LEVEL_FEATURE.into(), FEATURE_LEVEL_MAX);
+        snapshot.features.insert(LEVEL_FEATURE.into(), self.feature_level().max(FEATURE_LEVEL_MIN));
         snapshot.reconfiguration_count = snapshot.reconfiguration_count.max(epoch) + 1;
         snapshot.members_epoch = snapshot.reconfiguration_count;
 

@@ -4,7 +4,7 @@ use corelog_base::{NodeId, RaftMember};
 
 use super::cluster::check_moves_supported;
 use crate::record::{AdmittedNode, MetadataRecord, NodeState};
-use crate::{Error, ErrorKind, LEVEL_OF_SAFETY_RULES, MetadataImage};
+use crate::{Error, ErrorKind, MetadataImage};
 
 /// The most nodes that a cluster may have. Every node is a member of the metadata's Raft group,
 /// whose configuration can't list many more.
@@ -40,7 +40,7 @@ pub struct MetadataReplica {
 /// Once they are applied, [`MetadataImage::metadata_replicas`] lists the node.
 ///
 /// # Errors
-/// `InvalidRequest`: an upgrade is not finalized, or the id or the name belongs to another node.
+/// `InvalidRequest`: the cluster is forming, or the id or the name belongs to another node.
 pub fn plan_admit(
     image: &MetadataImage,
     request: &AdmissionRequest,
@@ -79,18 +79,6 @@ pub fn plan_admit(
         return refuse(format!(
             "node {node} of this cluster has the name {name} and another data directory. If that one is lost, \
              `corelog cluster remove {node}` frees the name for a new node"
-        ));
-    }
-
-    // Below this level, each node deletes records by its own configuration file, and a new
-    // machine's file may have any values. A replacement is still admitted, because the upgrade
-    // can't be finalized while a member is down.
-    let is_replacement = members.iter().any(|member| member.name == request.name);
-    if image.feature_level() < LEVEL_OF_SAFETY_RULES && !is_replacement {
-        return refuse(format!(
-            "the cluster has feature level {}, at which a new node would delete records by its own settings. Upgrade all \
-             members, then run `corelog cluster upgrade finalize`",
-            image.feature_level()
         ));
     }
 

@@ -1,8 +1,6 @@
 use super::*;
 use crate::testing::{apply, cluster, node, voter};
-use crate::{
-    NodeRegistration, ObservedState, plan_automatic_upgrade, plan_node_state, plan_register_node,
-};
+use crate::{NodeRegistration, ObservedState, plan_node_state, plan_register_node};
 
 fn join_request(name: &str, incarnation: u64) -> AdmissionRequest {
     AdmissionRequest { name: name.into(), incarnation, node: None }
@@ -109,36 +107,18 @@ fn there_are_never_more_nodes_than_a_group_may_have() {
 }
 
 #[test]
-fn every_node_must_know_that_members_change() {
+fn a_cluster_admits_nobody_until_it_has_formed() {
     let mut image = MetadataImage::default();
     let voters = [voter(0), voter(1)];
     let first = crate::plan_bootstrap(&image, crate::ClusterId([5; 16]), &voters);
     let _ = apply(&mut image, &first);
 
     let _ = apply(&mut image, &[MetadataRecord::Node(node(0))]);
-    assert_eq!(plan_automatic_upgrade(&image), []);
     assert_refused(&image, &join_request("d:9292", 77), "node 1 has not started yet");
 
-    let old = NodeRegistration { supported_levels: 2..=2, ..node(1) };
-    let _ = apply(&mut image, &[MetadataRecord::Node(old.clone())]);
-    assert_eq!((plan_automatic_upgrade(&image), image.feature_level()), (Vec::new(), 2));
-    assert_refused(&image, &join_request("d:9292", 77), "node 1 runs an older version");
-
-    let new = NodeRegistration { supported_levels: 2..=3, ..node(1) };
-    let _ = apply(&mut image, &[MetadataRecord::Node(new)]);
-    let raised = plan_automatic_upgrade(&image);
-    let _ = apply(&mut image, &raised);
-    assert_eq!((plan_automatic_upgrade(&image), image.feature_level()), (Vec::new(), 3));
-    assert_refused(&image, &join_request("d:9292", 77), "cluster upgrade finalize");
-
-    // A node with a lost disk can still be replaced.
-    let lost =
-        NodeRegistration { peers: "d:9292".parse().ok(), state: NodeState::Leaving, ..node(0) };
-    let _ = apply(&mut image, &[MetadataRecord::Node(lost)]);
+    let _ = apply(&mut image, &[MetadataRecord::Node(node(1))]);
     admit(&mut image, &join_request("d:9292", 77));
-
-    let message = plan_register_node(&image, &old).unwrap_err().message;
-    assert!(message.contains("start a newer one"), "{message}");
+    assert!(!image.is_forming());
 }
 
 /// The node's machine has died between its admission and its registration.

@@ -490,7 +490,10 @@ fn a_cluster_of_the_first_release_gets_what_it_lacks() {
     let _ = apply(&mut image, &first);
 
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(1)]);
-    assert_eq!(records, [level_record(2), MetadataRecord::Voters(vec![voter(1)])]);
+    assert_eq!(
+        records,
+        [MetadataRecord::Voters(vec![voter(1)]), level_record(crate::FEATURE_LEVEL_MIN)]
+    );
 
     let new = crate::NodeRegistration { incarnation: 7, ..node(1) };
     let records = plan_register_node(&image, &new).unwrap();

@@ -74,8 +74,6 @@ fn cluster_with_topics(nodes: i32, replication: i16) -> MetadataImage {
     for n in 0..nodes {
         add_node(&mut image, n);
     }
-    let records = plan_automatic_upgrade(&image);
-    let _ = apply(&mut image, &records);
 
     for n in 0..30 {
         let mut new_topic = spec(&format!("t{n}"), [1, 4, 12][usize::from(n % 3)]);
@@ -264,8 +262,6 @@ fn all_nodes_give_alike_from_one_large_topic() {
     for n in 0..3 {
         add_node(&mut image, n);
     }
-    let records = plan_automatic_upgrade(&image);
-    let _ = apply(&mut image, &records);
     let mut topic = spec("t", 91);
     topic.replication = 1;
     let _ = create(&mut image, id(0), &topic);

@@ -9,8 +9,8 @@ use crate::record::PartitionRegistration;
 use crate::testing::{apply, cluster, id, node, spec, voter};
 use crate::{
     DiskUsage, Error, MetadataImage, MetadataRecord, NodeRegistration, NodeState, ObservedState,
-    ReplicaSize, TopicSpec, plan_automatic_upgrade, plan_create_topic, plan_maintenance,
-    plan_move_completion, plan_node_state, plan_replication_factor,
+    ReplicaSize, TopicSpec, plan_create_topic, plan_maintenance, plan_move_completion,
+    plan_node_state, plan_replication_factor,
 };
 
 /// A disk capacity that no test fills.
@@ -43,7 +43,6 @@ impl ModelCluster {
             world.add_node(rack, LARGE_DISK_BYTES);
         }
 
-        world.apply(&plan_automatic_upgrade(&world.image));
         world.run_until_idle();
         world
     }

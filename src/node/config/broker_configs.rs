@@ -1,8 +1,6 @@
 //! The node's static broker configuration, under Kafka's names. It holds the configured values, and
 //! read-only facts such as the node's id and listeners.
 
-use std::sync::Arc;
-
 use corelog_base::NodeId;
 use corelog_cluster::{ConnectionLimits, StaticBrokerConfig};
 use corelog_front::kafka::KafkaListenerConfig;
@@ -85,10 +83,10 @@ pub(crate) fn build_static_config(
     settings: &NodeSettings,
     node: NodeId,
     cores: u16,
-) -> Result<Arc<StaticBrokerConfig>, Error> {
+) -> Result<StaticBrokerConfig, Error> {
     let mut local = parse_broker_configs(settings)?.with_node(node);
     add_node_facts(&mut local, settings, node, cores)?;
-    Ok(Arc::new(local))
+    Ok(local)
 }
 
 /// Adds the node's id, data directory, core count, rack and listeners under the config names that
@@ -142,7 +140,7 @@ mod tests {
         }
 
         let node = NodeId(7);
-        let mut image = MetadataImage::new(build_static_config(&settings, node, 3).unwrap());
+        let mut image = MetadataImage::new(build_static_config(&settings, node, 3).unwrap().into());
         let _ = image.apply(&corelog_cluster::MetadataRecord::Node(NodeRegistration {
             id: node,
             host: "h".into(),

@@ -3,14 +3,54 @@
 use std::time::Duration;
 
 use corelog_broker::{Broker, Error as BrokerError, admin_requests};
+use corelog_cluster::MetadataImage;
+use futures_lite::future::or;
 
 use crate::cores::plan::NodePlan;
 use crate::error::{Context, Error};
+use crate::membership::raising::older_node_error;
 
 /// How long one attempt to register this node may take.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to register.
 const REGISTER_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How often a starting node checks whether it follows a controller that raises no feature level.
+const RAISE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits until the broker has the metadata, and has started its replicas.
+///
+/// # Errors
+/// If the feature level needs a raise, and the controller is of a release that doesn't make it.
+pub(super) async fn wait_until_ready(broker: &Broker) -> Result<(), Error> {
+    let ready = async {
+        broker.ready().await;
+        Ok(())
+    };
+    // A controller of this version lets no node catch up before it has raised the level.
+    let refused = async {
+        loop {
+            broker.runtime().sleep(RAISE_POLL_INTERVAL).await;
+            if broker.image(MetadataImage::needs_raise)
+                && broker.describe_quorum().await.is_ok()
+                && broker.catch_up_metadata().await
+            {
+                check_raised(broker)?;
+            }
+        }
+    };
+    or(ready, refused).await
+}
+
+/// Fails if the metadata, which must be current, has a feature level at which this node doesn't
+/// serve.
+fn check_raised(broker: &Broker) -> Result<(), Error> {
+    if !broker.image(MetadataImage::needs_raise) {
+        return Ok(());
+    }
+
+    let level = broker.image(MetadataImage::feature_level);
+    Err(older_node_error("the controller", level))
+}
 
 /// Writes this node's addresses and properties to the metadata, unless they are already there. It
 /// retries while the disk is full, or if there are other voters, because a majority can be lost at
@@ -37,7 +77,8 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
     let outcomes = result.with_context(context)?;
     match outcomes.into_iter().find_map(Result::err) {
         Some(error) => Err(error).with_context(context),
-        None => Ok(()),
+        // A controller of the previous release forms a cluster at a lower level.
+        None => check_raised(broker),
     }
 }
 

@@ -23,7 +23,7 @@ use corelog_tier::BucketConnector;
 use crate::config::protocols::{ListenerKind, NATIVE_LISTENER_NAME};
 use crate::cores::copy_report::{report_copy, spawn_witness};
 use crate::cores::plan::NodePlan;
-use crate::cores::registration::{is_removed_from_metadata, register_node};
+use crate::cores::registration::{is_removed_from_metadata, register_node, wait_until_ready};
 use crate::error::{Context, Error};
 use crate::host::machine::CoreStartHook;
 use crate::membership::metadata_link::spawn_metadata_link_tasks;
@@ -379,7 +379,7 @@ async fn finish_start(
     if let Some(transport) = transport {
         transport.attach(broker);
     }
-    broker.ready().await;
+    wait_until_ready(broker).await?;
 
     // The first start only counts as finished after this flush, because the next start relies on
     // what the log contains.

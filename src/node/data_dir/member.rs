@@ -27,7 +27,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use corelog_base::{NodeId, RaftMember, is_later_incarnation};
-use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, SUPPORTED_FEATURE_LEVELS};
+use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX};
 use corelog_peers::{ClusterView, MemberInfo, PeerTlsStage};
 use corelog_rt::Runtime;
 use serde::{Deserialize, Serialize};
@@ -37,6 +37,8 @@ use crate::error::{Context, Error};
 
 /// The file in the data directory that stores a [`LocalMember`].
 pub(crate) const FILE_NAME: &str = "member.json";
+/// The feature level of a blank directory, on which every release may start.
+pub(crate) const INITIAL_FEATURE_LEVEL: u16 = 2;
 /// The format version of a `member.json` without any optional field.
 const VERSION_BASE: u32 = 1;
 /// The format version of `member.json` that adds the field `replaces`.
@@ -107,6 +109,8 @@ pub(crate) struct MemberList {
     pub(crate) epoch: u32,
     /// The feature level of the metadata's records.
     pub(crate) feature_level: u16,
+    /// Whether one of the nodes that form a new cluster has not registered yet.
+    pub(crate) is_forming: bool,
 }
 
 /// The JSON form of `member.json`. See [`LocalMember`] for the fields.
@@ -149,9 +153,7 @@ impl LocalMember {
     pub(crate) fn blank(random: u64) -> Self {
         Self {
             incarnation: random.max(1),
-            // The cluster may stay at the lowest feature level for now, and this node may be
-            // downgraded.
-            feature_level: *SUPPORTED_FEATURE_LEVELS.start(),
+            feature_level: INITIAL_FEATURE_LEVEL,
             name: None,
             voters: Vec::new(),
             learners: Vec::new(),

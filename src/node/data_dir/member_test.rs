@@ -13,7 +13,13 @@ fn member_info(node: i32, name: &str, incarnation: u64, is_learner: bool) -> Mem
 }
 
 fn member_list(members: Vec<MemberInfo>) -> MemberList {
-    MemberList { epoch: 1, members, next_replica: 20, feature_level: FEATURE_LEVEL_MAX }
+    MemberList {
+        epoch: 1,
+        members,
+        next_replica: 20,
+        feature_level: FEATURE_LEVEL_MAX,
+        is_forming: false,
+    }
 }
 
 #[tokio::test(flavor = "local")]

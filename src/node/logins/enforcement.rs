@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_broker::Broker;
-use corelog_cluster::{AclScope, LEVEL_OF_ENFORCEMENT, MetadataImage, NodeAclMode};
+use corelog_cluster::{AclScope, MetadataImage, NodeAclMode};
 use corelog_front::AccessControl;
 
 use super::setup::LoginConfig;
@@ -58,10 +58,7 @@ impl AclEnforcement {
         let is_enforced = broker.image(|image| match image.acl_scope() {
             Some(scope) => scope == AclScope::Cluster,
             // Until this node has reported, the controller may count it as enforcing.
-            None => {
-                image.feature_level() >= LEVEL_OF_ENFORCEMENT
-                    && image.node_acl_mode(broker.node()) == Some(NodeAclMode::Enforcing)
-            }
+            None => image.node_acl_mode(broker.node()) == Some(NodeAclMode::Enforcing),
         });
 
         let is_newly_enforced = is_enforced && !self.access.is_enforced();

@@ -149,7 +149,7 @@ async fn handle_announcement(
 
 #[cfg(test)]
 mod tests {
-    use corelog_cluster::FEATURE_LEVEL_MAX;
+    use corelog_cluster::FEATURE_LEVEL_MIN;
 
     use tokio::sync::watch;
 
@@ -157,7 +157,7 @@ mod tests {
     use crate::data_dir::member::MemberList;
     use crate::membership::responder::spawn_responder;
 
-    /// Requests admission to a cluster at feature level 4 for a node that supports up to
+    /// Requests admission to a cluster at the oldest feature level, for a node that supports up to
     /// `level_max`.
     async fn request_admission(rt: &Runtime, level_max: u16) -> Result<(), String> {
         let credentials = PeerCredentials::default();
@@ -188,7 +188,7 @@ mod tests {
             _ = async {
                 // The announcement arrives before this node has the metadata.
                 tokio::task::yield_now().await;
-                list_sender.send_modify(|member_list| member_list.feature_level = 4);
+                list_sender.send_modify(|member_list| member_list.feature_level = FEATURE_LEVEL_MIN);
                 let request = requests.recv_async().await.unwrap();
                 request.reply.send(Ok(())).unwrap();
                 std::future::pending::<()>().await
@@ -200,8 +200,8 @@ mod tests {
     #[tokio::test(flavor = "local")]
     async fn a_node_that_does_not_know_the_clusters_level_stays_out() {
         let rt = &Runtime::housekeeping();
-        let reason = request_admission(rt, 3).await.unwrap_err();
-        assert!(reason.contains("has reached feature level 4"), "{reason}");
-        assert_eq!(request_admission(rt, FEATURE_LEVEL_MAX).await, Ok(()));
+        let reason = request_admission(rt, FEATURE_LEVEL_MIN - 1).await.unwrap_err();
+        assert!(reason.contains("runs an older version of corelog"), "{reason}");
+        assert_eq!(request_admission(rt, FEATURE_LEVEL_MIN).await, Ok(()));
     }
 }

@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 
 use corelog_admin::http::HttpState;
-use corelog_cluster::SUPPORTED_FEATURE_LEVELS;
 use corelog_peers::{ClusterView, Introduction, MemberRegistry, RelayMailboxes};
 use corelog_rt::{Runtime, Task};
 
@@ -19,6 +18,7 @@ use crate::membership::formation::{ClusterFormation, derive_cluster_id};
 use crate::membership::formation_driver::{
     build_introduction, run_formation, wait_until_unexpected,
 };
+use crate::membership::raising::supported_levels;
 use crate::membership::reclamation::{FormerMembership, ReclaimState};
 use crate::membership::transport::{PeerTransportConfig, node_from_member};
 
@@ -113,7 +113,10 @@ pub(crate) async fn enter_cluster(
                 _ => Ok((identity, member)),
             };
         }
-        DataDirState::Blank(member) => member,
+        // The next start must not take the directory for one of an earlier release.
+        DataDirState::Blank(member) => {
+            LocalMember { feature_level: *supported_levels().start(), ..member }
+        }
     };
 
     // An agreement from an earlier start takes precedence over the settings.
@@ -240,7 +243,7 @@ pub(crate) async fn build_transport_config(
         listen,
         incarnation: member.incarnation,
         process_nonce: [a, b, c],
-        versions: SUPPORTED_FEATURE_LEVELS,
+        versions: supported_levels(),
         credentials: settings.credentials(),
         initial_peers: known,
         directories,

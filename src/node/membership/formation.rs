@@ -30,8 +30,6 @@ use crate::membership::replacement::{
     PeerResponses, decide_rejoin, existing_cluster, find_member_by_name,
 };
 
-/// The feature level that a member must support in order to admit new nodes.
-const LEVEL_OF_ADMISSION: u16 = 3;
 /// The most announcing members that a blank node remembers. A few are enough, because each lists
 /// all other members.
 const ANNOUNCERS_MAX: usize = 5;
@@ -333,14 +331,9 @@ impl ClusterFormation {
     /// old one.
     fn request_admission_as_fallback(&self, name: &str, reason: String) -> FormationDecision {
         let member = self.responses.get(name).and_then(|response| response.as_ref().ok());
-        let Some(member) = member.filter(|member| *member.versions.end() >= LEVEL_OF_ADMISSION)
-        else {
-            return FormationDecision::Wait(reason);
-        };
-
         FormationDecision::RequestAdmission {
             member: name.to_owned(),
-            reason: match &member.join_refusal {
+            reason: match member.and_then(|member| member.join_refusal.as_ref()) {
                 Some(refusal) => {
                     format!("{reason}. It can't join as a new member either: {refusal}")
                 }
@@ -362,10 +355,10 @@ impl ClusterFormation {
         }
 
         let member = self.responses.get(name).and_then(|response| response.as_ref().ok());
-        if member.is_none_or(|member| *member.versions.end() < LEVEL_OF_ADMISSION) {
+        if member.is_some_and(|member| member.versions.end() < self.local.versions.start()) {
             return FormationDecision::Wait(format!(
-                "{name} runs a version of corelog that cannot admit nodes to cluster {cluster}: start this \
-                 version on all of its nodes first"
+                "{name} runs a version of corelog that is too old to admit this node to cluster {cluster}: \
+                 upgrade all of its nodes first, or start their version here"
             ));
         }
 
@@ -410,12 +403,11 @@ impl ClusterFormation {
                 ));
             }
 
-            let local_versions = &self.local.versions;
-let peer_versions = &other.versions;
-            if local_versions.start().max(peer_versions.start()) > local_versions.end().min(peer_versions.end()) {
+            // A new cluster gets the highest feature level with its first record.
+            if other.versions.end() != self.local.versions.end() {
                 return Some(format!(
-                    "{name} runs a version of corelog that is incompatible with this node's: start the \
-                     same version on both"
+                    "{name} runs a version of corelog that differs from this node's: start the same \
+                     version on both"
                 ));
             }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use corelog_admin::http::HttpState;
 use corelog_base::{Monotonic, next_incarnation};
-use corelog_cluster::{ClusterId, SUPPORTED_FEATURE_LEVELS};
+use corelog_cluster::ClusterId;
 use corelog_peers::{ClusterView, Introduction, PeerCredentials};
 use corelog_rt::{Runtime, Task, timeout};
 use tokio::sync::{mpsc, watch};
@@ -21,6 +21,7 @@ use crate::host::peer_address::PeerAddress;
 use crate::membership::decision::FormationDecision;
 use crate::membership::formation::ClusterFormation;
 use crate::membership::query::{PENDING_QUERIES_MAX, QUERY_INTERVAL, announce_to_peer, query_peer};
+use crate::membership::raising::supported_levels;
 use crate::membership::responder::{MemberContact, QuietPeriod, spawn_responder};
 
 /// How often the log repeats what the start waits for.
@@ -41,7 +42,7 @@ pub(crate) fn build_introduction(
         join: join.iter().map(PeerName::to_string).collect(),
         node_id: None,
         cores,
-        versions: SUPPORTED_FEATURE_LEVELS,
+        versions: supported_levels(),
         agreed_cluster: None,
         membership: None,
         connected_nodes: None,
@@ -155,7 +156,7 @@ pub(crate) async fn wait_until_unexpected(
 
 /// Responds to queries with the `published` introduction, until the returned task is dropped. Also
 /// returns the contacts from members of existing clusters.
-async fn listen(
+pub(super) async fn listen(
     rt: &Runtime,
     local_address: &PeerAddress,
     credentials: &PeerCredentials,

@@ -301,7 +301,7 @@ fn each_conflict_is_reported() {
     );
     assert_waits(&with(|c| c.name = "b:1".into()), &["c:1 is the address of", "b:1"]);
     assert_waits(&with(|c| c.incarnation = 1), &["c:1 has the same data directory"]);
-    assert_waits(&with(|c| c.versions = 3..=4), &["c:1 runs a version"]);
+    assert_waits(&with(|c| c.versions = 2..=3), &["c:1 runs a version"]);
     assert_waits(&with(|c| c.agreed_cluster = Some([9; 16])), &["empty their data directories"]);
 
     let mut same = with(|c| c.node_id = Some(2));
@@ -349,8 +349,8 @@ fn a_node_joins_a_cluster_that_is_there() {
     let reason = admission_reason(&refusing);
     assert!(reason.ends_with("yet: it has no majority"), "{reason}");
 
-    let older = Introduction { versions: 2..=2, ..b.clone() };
-    assert_waits(&[older], &["b:1 runs a version", "cannot admit nodes to"]);
+    let older = Introduction { versions: 1..=1, ..b.clone() };
+    assert_waits(&[older], &["b:1 runs a version", "too old to admit this node"]);
 
     // The node was admitted.
     let decision = decide(&[member_response(&[("a:1", 1), ("b:1", 2)])]);

@@ -39,6 +39,7 @@ impl MemberList {
             next_replica: image.next_replica(),
             epoch: image.members_epoch(),
             feature_level: image.feature_level(),
+            is_forming: image.is_forming(),
         }
     }
 }

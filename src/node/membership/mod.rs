@@ -23,6 +23,7 @@ pub(crate) mod monitor;
 #[cfg(debug_assertions)]
 pub mod planted;
 pub(crate) mod query;
+pub(crate) mod raising;
 pub(crate) mod reclamation;
 mod relocation;
 pub(crate) mod rendezvous;

@@ -32,6 +32,7 @@ fn member_list(nodes: &[u8], next_replica: u64) -> MemberList {
         members: nodes.iter().map(member).collect(),
         next_replica,
         feature_level: LocalMember::new().feature_level,
+        is_forming: false,
     }
 }
 

@@ -7,7 +7,9 @@
 use std::cell::Cell;
 use std::ops::RangeInclusive;
 
-use corelog_cluster::{FEATURE_LEVEL_MAX, SUPPORTED_FEATURE_LEVELS};
+use corelog_cluster::FEATURE_LEVEL_MAX;
+
+use crate::data_dir::member::INITIAL_FEATURE_LEVEL;
 
 thread_local! {
     static FORGETS_REPLACEMENT: Cell<bool> = const { Cell::new(false) };
@@ -25,17 +27,18 @@ pub(super) fn forgets_replacement() -> bool {
     FORGETS_REPLACEMENT.get()
 }
 
-/// Caps the feature level with which nodes on this thread register, so a cluster that they form
-/// stays at that level.
+/// Makes the nodes that start on this thread imitate the release with this highest feature level.
+/// They form a cluster at that level, and raise none. All else works as in this version.
 pub fn cap_feature_level(level_max: u16) {
     LEVEL_MAX.set(level_max);
 }
 
-/// Returns the feature levels with which the node registers, up to the cap of a test.
+/// Returns the feature levels of the release that a test imitates, if any.
 ///
 /// Tests of real processes set the cap in the environment variable `PLANTED_LEVEL_MAX`.
-pub(crate) fn feature_levels() -> RangeInclusive<u16> {
+pub(super) fn imitated_levels() -> Option<RangeInclusive<u16>> {
     let from_env = std::env::var("PLANTED_LEVEL_MAX").ok();
     let from_env = from_env.and_then(|level| level.parse().ok());
-    *SUPPORTED_FEATURE_LEVELS.start()..=from_env.unwrap_or(LEVEL_MAX.get())
+    let level_max = from_env.unwrap_or(LEVEL_MAX.get());
+    (level_max < FEATURE_LEVEL_MAX).then_some(INITIAL_FEATURE_LEVEL..=level_max)
 }

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::membership::decision::format_waits_for;
 use crate::membership::formation_driver::QueryOutcome;
 use crate::membership::query::{PENDING_QUERIES_MAX, QUERY_INTERVAL, announce_to_peer, query_peer};
+use crate::membership::raising::supported_levels;
 use crate::membership::secession::{SALVAGE_ADVICE, seceded_to};
 use crate::membership::sightings::needs_announcement;
 
@@ -26,6 +27,8 @@ const REASON_NOT_QUERIED: &str = "not contacted yet";
 /// The reason shown for a voter whose list of members lacks this node.
 const REASON_NOT_LISTED: &str = "doesn't list this node. If the cluster was restored from before this node joined, keep this data \
                        directory, and join with an empty one";
+/// The reason shown for a voter that shares no feature level with this node.
+const REASON_TOO_OLD: &str = "runs a version of corelog that is too old: start this version there";
 /// How often this node announces itself to a member that doesn't list it under its current name.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often this node announces itself to a member that already lists it. The member queries back,
@@ -229,6 +232,7 @@ fn format_wait_reason(
                          directory, or from a new one with --join. Delete no directory: it may have the only replica",
                         identity.cluster
                     ),
+                    None if peer.versions.end() < supported_levels().start() => REASON_TOO_OLD.to_owned(),
                     None => peer.join_refusal.clone()?,
                 },
             },

@@ -73,8 +73,7 @@ fn merge_views(left: ClusterView, right: ClusterView) -> ClusterView {
     for reported in earlier.members {
         let mut members = latest.members.iter_mut();
         match members.find(|member| member.node == reported.node) {
-            // Older releases report no replica ids.
-            Some(member) if reported.replica == member.replica || reported.replica == 0 => {
+            Some(member) if reported.replica == member.replica => {
                 member.is_new &= reported.is_new;
                 if is_later_incarnation(reported.incarnation, member.incarnation) {
                     member.incarnation = reported.incarnation;
@@ -198,23 +197,19 @@ pub(crate) fn decide_rejoin(
     let others = PeerStates::classify(local_entry, view, responses);
     // Step 1: all members must respond, and none may be connected to the old directory.
     for (name, other, _) in &others.intact {
-        match &other.connected_nodes {
-            None => {
-                return FormationDecision::Refuse(format!(
-                    "cluster {cluster} has registered {} with another data directory, and {name} runs a version of \
-                     corelog that lets no member rejoin without its data: start this version on {name} \
-                     first",
-                    local.name
-                ));
-            }
-            Some(connected) if connected.contains(&local_entry.node) => {
-                return FormationDecision::Wait(format!(
-                    "{name} is still connected to the previous node at {}: this node replaces it once \
-                     that one is stopped",
-                    local.name
-                ));
-            }
-            Some(_) => {}
+        if other.versions.end() < local.versions.start() {
+            return FormationDecision::Refuse(format!(
+                "cluster {cluster} has registered {} with another data directory, and {name} runs a version of \
+                 corelog that is too old for this node: start this version on {name} first, or that one here",
+                local.name
+            ));
+        }
+        if other.connected_nodes.iter().flatten().any(|node| *node == local_entry.node) {
+            return FormationDecision::Wait(format!(
+                "{name} is still connected to the previous node at {}: this node replaces it once \
+                 that one is stopped",
+                local.name
+            ));
         }
     }
 

@@ -151,7 +151,7 @@ fn only_voters_count_for_the_majority_and_only_registered_members_must_respond()
 fn an_impossible_rejoin_is_refused() {
     let a = member_response("a:1", 11, LOST_INCARNATION);
     let b = member_response("b:1", 22, LOST_INCARNATION);
-    let earlier = Introduction { connected_nodes: None, ..b.clone() };
+    let earlier = Introduction { versions: 1..=1, ..b.clone() };
     let other_id = Introduction { node_id: Some(7), ..blank_response("c:1", 9) };
 
     for (local, b, fragment) in [

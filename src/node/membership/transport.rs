@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use corelog_base::{CoreId, GatheredBytes, NodeId};
 use corelog_broker::{Broker, FramePriority};
-use corelog_cluster::{ClusterId, LEVEL_OF_SAFETY_RULES, NodeEndpoint, NodeRegistration};
+use corelog_cluster::{ClusterId, NodeEndpoint, NodeRegistration};
 use corelog_peers::{
     AgeQuorum, DataDirAgeMonitor, FrameReceiver, LocalNode, MemberRegistry, PeerCredentials,
     PeerEndpoint, PeerLocation, PeerReachability, ReceivedFrame, RelayMailboxes, SendOutcome,
@@ -108,10 +108,7 @@ impl PeerTransport {
             secret: config.credentials.secret.clone(),
         };
         let listen = config.listen[usize::from(core.0)];
-        let options = corelog_peers::TransportOptions {
-            long_frames_version: Some(LEVEL_OF_SAFETY_RULES),
-            ..Default::default()
-        };
+        let options = corelog_peers::TransportOptions::default();
 
         let peers = PeerEndpoint::open(rt.clone(), local_node, listen, options).await?;
         if let Some(tls) = &config.credentials.tls {

@@ -33,7 +33,8 @@ pub(super) struct AddressProof([u8; 32]);
 pub(super) struct AddressEvidence {
     /// The proof that the machine serves on its peer port, if it listens there by now.
     pub(super) proof: Option<AddressProof>,
-    /// The source of the join request, while releases that serve no proof may join.
+    /// The source of the join request. It counts only for a machine that forms a new cluster, which
+    /// then gets the key with its first request.
     pub(super) source: Option<IpAddr>,
 }
 

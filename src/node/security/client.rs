@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corelog_base::entropy;
-use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, LEVEL_OF_SAFETY_RULES, SUPPORTED_FEATURE_LEVELS};
 use corelog_peers::PeerTlsStage;
 use corelog_tls::authority::{AuthorityKeyRing, JoinToken, TrustAnchor, key_holder_client_config};
 use corelog_tls::{Connector, ExposeSecret};
@@ -85,7 +84,7 @@ impl SecurityClient {
     /// Records a new token in the metadata, so that it is listed.
     ///
     /// # Errors
-    /// If the node is down, or lacks the feature level or the controller quorum.
+    /// If the node is down, or lacks the controller quorum.
     pub async fn record_token(&self, token: &JoinToken) -> Result<(), Error> {
         let token = token.encode().expose_secret().to_owned();
         let recording =
@@ -120,13 +119,10 @@ impl SecurityClient {
         request: OperatorRequest,
     ) -> Result<SecurityReply, Error> {
         let context = || format!("query the node at {name}");
-        let status = request_status(name, &self.connector, &SecurityRequest::Status)
+        // A node that is down fails the command at once.
+        request_status(name, &self.connector, &SecurityRequest::Status)
             .await
             .with_context(context)?;
-        // A new cluster leaves the lowest feature level by itself, so retrying is enough there.
-        if status.feature_level > *SUPPORTED_FEATURE_LEVELS.start() {
-            check_feature_level(status.feature_level, LEVEL_OF_JOIN_TOKENS)?;
-        }
 
         let request = SecurityRequest::Manage(request);
         let started_at = Instant::now();
@@ -152,7 +148,7 @@ impl SecurityClient {
         mut on_progress: impl FnMut(EnableProgress),
     ) -> Result<(), Error> {
         let reports = self.member_statuses().await?;
-        check_members_ready(&reports, LEVEL_OF_SAFETY_RULES)?;
+        check_members_ready(&reports)?;
 
         let statuses = reports.iter().flat_map(|report| &report.status);
         let members: Vec<&SecurityStatus> =
@@ -266,28 +262,8 @@ async fn request_status(
     }
 }
 
-/// Fails with advice to finalize the upgrade if `level` is below `needed`.
-fn check_feature_level(level: u16, needed: u16) -> Result<(), Error> {
-    if level >= needed {
-        Ok(())
-    } else {
-        Err(Error::new(format!(
-            "this needs feature level {needed}, and the cluster has feature level {level}: run `corelog cluster upgrade \
-             finalize` first"
-        )))
-    }
-}
-
-/// Fails unless the cluster has the feature level, and every member has responded over TLS.
-/// Commands call it before they change anything.
-pub(super) fn check_members_ready(
-    reports: &[NodeSecurityReport],
-    level_min: u16,
-) -> Result<(), Error> {
-    let statuses = reports.iter().flat_map(|report| &report.status);
-    let level = statuses.map(|status| status.feature_level).max();
-    level.map_or(Ok(()), |level| check_feature_level(level, level_min))?;
-
+/// Fails unless every member has responded over TLS. Commands call it before they change anything.
+pub(super) fn check_members_ready(reports: &[NodeSecurityReport]) -> Result<(), Error> {
     match describe_lagging_nodes(reports, PeerTlsStage::Off) {
         Some(reason) => Err(Error::new(format!(
             "nothing was changed, because each node must run and have its certificate: {reason}"
@@ -316,36 +292,26 @@ fn describe_lagging_nodes(reports: &[NodeSecurityReport], stage: PeerTlsStage) -
 mod tests {
     use super::*;
 
-    fn report(stage: PeerTlsStage, plain_links: u32, feature_level: u16) -> NodeSecurityReport {
-        let status =
-            SecurityStatus { stage, plain_links, feature_level, ..SecurityStatus::default() };
+    fn report(stage: PeerTlsStage, plain_links: u32) -> NodeSecurityReport {
+        let status = SecurityStatus { stage, plain_links, ..SecurityStatus::default() };
         NodeSecurityReport { node: 1, name: "a:1".into(), status: Ok(status) }
-    }
-
-    #[test]
-    fn nothing_starts_before_the_upgrade_is_finalized() {
-        let reason =
-            check_members_ready(&[report(PeerTlsStage::Off, 2, 4)], 5).unwrap_err().to_string();
-        assert!(reason.contains("cluster upgrade finalize"), "{reason}");
-        assert_eq!(check_members_ready(&[report(PeerTlsStage::Off, 2, 5)], 5), Ok(()));
     }
 
     #[test]
     fn tls_is_required_only_once_no_node_has_a_connection_without() {
         assert_eq!(
-            describe_lagging_nodes(&[report(PeerTlsStage::Accept, 2, 5)], PeerTlsStage::Accept),
+            describe_lagging_nodes(&[report(PeerTlsStage::Accept, 2)], PeerTlsStage::Accept),
             None
         );
         assert!(
-            describe_lagging_nodes(&[report(PeerTlsStage::Accept, 0, 5)], PeerTlsStage::Dial)
+            describe_lagging_nodes(&[report(PeerTlsStage::Accept, 0)], PeerTlsStage::Dial)
                 .is_some()
         );
         assert!(
-            describe_lagging_nodes(&[report(PeerTlsStage::Dial, 1, 5)], PeerTlsStage::Dial)
-                .is_some()
+            describe_lagging_nodes(&[report(PeerTlsStage::Dial, 1)], PeerTlsStage::Dial).is_some()
         );
         assert_eq!(
-            describe_lagging_nodes(&[report(PeerTlsStage::Require, 0, 5)], PeerTlsStage::Dial),
+            describe_lagging_nodes(&[report(PeerTlsStage::Require, 0)], PeerTlsStage::Dial),
             None
         );
     }

@@ -4,7 +4,6 @@
 //! |---|---|---|
 //! | is forming a new cluster | the authority's key | no |
 //! | is otherwise not a member | nothing yet | |
-//! | has members that may run a version without applicants | the key | no |
 //! | lists the machine's data directory as that of a stopped member | the key | no |
 //! | is not connected to a majority of the voters | a short-lived certificate | no |
 //! | any other | a short-lived certificate | yes |
@@ -17,7 +16,6 @@
 //! `address_proof.rs`. Until it has shown that, it gets only the short-lived certificate.
 
 use corelog_base::NodeId;
-use corelog_cluster::{LEVEL_OF_JOIN_TOKENS, SUPPORTED_FEATURE_LEVELS};
 use corelog_peers::MemberInfo;
 
 use crate::security::messages::JoiningMachine;
@@ -25,8 +23,6 @@ use crate::security::messages::JoiningMachine;
 /// The credentials that a machine receives for a valid join token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum JoinGrant {
-    /// The authority's key. The use is recorded locally, because the metadata can't record it yet.
-    Key,
     /// The authority's key, for a machine that forms a new cluster with this node.
     KeyForInitialMember,
     /// The authority's key, for a machine that claims the data directory of this stopped member.
@@ -41,22 +37,12 @@ pub(super) enum JoinGrant {
 }
 
 /// Decides what a member grants for a valid token. `is_running` returns whether a member is this
-/// node or is connected to it. `machine` is `None` if it runs an older version.
+/// node or is connected to it.
 pub(super) fn decide_grant(
-    feature_level: u16,
     members: &[MemberInfo],
     is_running: impl Fn(&MemberInfo) -> bool,
-    machine: Option<&JoiningMachine>,
+    machine: &JoiningMachine,
 ) -> JoinGrant {
-    // The range excludes the lowest feature level, which a new cluster has until all its nodes have
-    // registered.
-    if (SUPPORTED_FEATURE_LEVELS.start() + 1..LEVEL_OF_JOIN_TOKENS).contains(&feature_level) {
-        return JoinGrant::Key;
-    }
-    let Some(machine) = machine else {
-        return JoinGrant::RetryLater("the machine runs an older version of corelog");
-    };
-
     let has_same_data_dir =
         |member: &&MemberInfo| member.incarnation == machine.incarnation && member.incarnation != 0;
     let voters = members.iter().filter(|member| !member.is_learner);
@@ -72,7 +58,6 @@ pub(super) fn decide_grant(
             JoinGrant::RetryLater("it lists no member with this data directory")
         }
         None if !has_majority => JoinGrant::CertificateWithoutQuorum,
-        None if feature_level < LEVEL_OF_JOIN_TOKENS => JoinGrant::RetryLater("it is starting"),
         None => JoinGrant::Certificate,
     }
 }
@@ -91,24 +76,17 @@ mod tests {
             is_learner: false,
             is_new: false,
         });
-        let check = |feature_level, running, machine: Option<(u64, bool)>| {
-            let machine = machine.map(|(incarnation, needs_key)| JoiningMachine {
-                secret: String::new(),
-                incarnation,
-                needs_key,
-            });
-            decide_grant(feature_level, &members, |member| member.node <= running, machine.as_ref())
+        let check = |running, incarnation, needs_key| {
+            let machine = JoiningMachine { secret: String::new(), incarnation, needs_key };
+            decide_grant(&members, |member| member.node <= running, &machine)
         };
 
-        assert_eq!(check(5, 3, None), JoinGrant::Key);
-        assert_eq!(check(6, 1, Some((13, false))), JoinGrant::KeyForMember(NodeId(3)));
-        assert_eq!(check(6, 2, Some((99, false))), JoinGrant::Certificate);
-        assert_eq!(check(6, 1, Some((99, false))), JoinGrant::CertificateWithoutQuorum);
+        assert_eq!(check(1, 13, false), JoinGrant::KeyForMember(NodeId(3)));
+        assert_eq!(check(2, 99, false), JoinGrant::Certificate);
+        assert_eq!(check(1, 99, false), JoinGrant::CertificateWithoutQuorum);
 
-        for (feature_level, machine) in
-            [(6, None), (6, Some((12, true))), (6, Some((99, true))), (2, Some((99, false)))]
-        {
-            assert!(matches!(check(feature_level, 2, machine), JoinGrant::RetryLater(_)));
+        for incarnation in [12, 99] {
+            assert!(matches!(check(2, incarnation, true), JoinGrant::RetryLater(_)));
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) enum SecurityRequest {
     /// Exchanges a join token for the authority's key or a short-lived certificate.
     Join {
         token: String,
-        /// The sender. `None` from an older version, which only accepts the authority's key.
+        /// The sender. `None` from a version that is too old to join, and is told so.
         machine: Option<JoiningMachine>,
     },
     /// Requests the node's [`SecurityStatus`].
@@ -47,8 +47,7 @@ pub(super) struct JoiningMachine {
     pub(super) needs_key: bool,
 }
 
-/// A request about tokens or the authority. It needs an operator's certificate, and feature level
-/// 6.
+/// A request about tokens or the authority. It needs an operator's certificate.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(PartialEq))]
 #[serde(rename_all = "snake_case")]
@@ -94,8 +93,7 @@ pub(super) enum SecurityReply {
     },
     /// The unexpired tokens, by id.
     Tokens(BTreeMap<String, ListedToken>),
-    /// The caller must retry, for this reason. Earlier versions can't decode this variant, and
-    /// retry too.
+    /// The caller must retry, for this reason.
     Later(String),
     Status(SecurityStatus),
     /// The operation is still running. The caller repeats the request to get the outcome.

@@ -23,6 +23,6 @@ mod token_ledger;
 pub use client::{EnableProgress, NodeSecurityReport, SecurityClient};
 pub use messages::{AuthorityFingerprints, ListedToken, SecurityStatus};
 pub use rotation::RotationStep;
-pub(crate) use setup::operator_tls;
 pub use setup::{init_security_dir, load_authority, stored_feature_level};
+pub(crate) use setup::{operator_tls, unsaved_credentials};
 pub use token_ledger::TOKEN_USES_MAX;

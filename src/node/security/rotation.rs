@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
 use corelog_tls::authority::{AuthorityKeyRing, CertificateAuthority, SecurityDir};
 use corelog_tls::{ExposeSecret, now};
 use tokio::time::sleep;
@@ -60,7 +59,7 @@ impl RotationStep {
         keys: &AuthorityKeyRing,
     ) -> Result<(), Error> {
         let reports = client.member_statuses().await?;
-        check_members_ready(&reports, LEVEL_OF_JOIN_TOKENS)?;
+        check_members_ready(&reports)?;
 
         let mut nodes = Vec::new();
         for report in reports {

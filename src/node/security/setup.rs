@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_peers::{MutualTls, PeerTlsStage};
+use corelog_peers::{MutualTls, PeerCredentials, PeerTlsStage};
 use corelog_tls::authority::{
     AuthorityKeyRing, CertificateAuthority, CertificateHolder, CertificateSpec, SecurityDir,
 };
@@ -13,7 +13,7 @@ use corelog_tls::{KeyWithChain, now};
 use crate::config::NodeSettings;
 use crate::data_dir::member::LocalMember;
 use crate::error::Error;
-use crate::security::certificate_manager::certificate_spec;
+use crate::security::certificate_manager::{certificate_holder, certificate_spec};
 
 /// The lifetime of the certificate that a command issues for itself.
 const OPERATOR_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
@@ -113,7 +113,32 @@ pub(crate) fn operator_tls(data: &Path, stage: PeerTlsStage) -> Result<Option<Mu
     };
 
     let identity = issue_operator_identity(keys.signer())?;
-    let tls = MutualTls::new(keys.signer().anchor(), &identity, stage);
+    Ok(Some(mutual_tls(&keys, &identity, stage)))
+}
+
+/// Returns the credentials with which a starting member queries its peers before it writes anything.
+/// The stored certificate may have expired, so they have one that exists only in memory.
+///
+/// # Errors
+/// If the authority can't be read.
+pub(crate) fn unsaved_credentials(
+    settings: &NodeSettings,
+    member: &LocalMember,
+) -> Result<PeerCredentials, Error> {
+    let keys = settings.security_dir().map(|dir| dir.load_authority()).transpose()?.flatten();
+    let Some(keys) = keys else {
+        return Ok(settings.credentials());
+    };
+
+    let spec = certificate_spec(settings, certificate_holder(member), None);
+    let identity = keys.signer().issue(&spec, now())?.identity;
+    let tls = mutual_tls(&keys, &identity, member.tls_stage);
+    Ok(PeerCredentials { tls: Some(tls), ..settings.credentials() })
+}
+
+/// Returns the TLS for peers that presents `identity`, and trusts all authorities of `keys`.
+fn mutual_tls(keys: &AuthorityKeyRing, identity: &KeyWithChain, stage: PeerTlsStage) -> MutualTls {
+    let tls = MutualTls::new(keys.signer().anchor(), identity, stage);
     tls.trusted().replace(keys.anchors());
-    Ok(Some(tls))
+    tls
 }

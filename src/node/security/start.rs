@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corelog_broker::Broker;
-use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
 use corelog_peers::{MemberRegistry, MutualTls, PeerTlsStage};
 use corelog_rt::Runtime;
 use corelog_tls::authority::{
@@ -48,6 +47,8 @@ const DELETE_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct JoiningSecurity {
     dir: SecurityDir,
     credentials: StartupCredentials,
+    /// Whether the data directory belonged to a cluster before this start.
+    was_member: bool,
 }
 
 /// The credentials with which a starting node contacts its cluster.
@@ -59,7 +60,11 @@ enum StartupCredentials {
 }
 
 /// The security state of a member, which has the authority's key and its final certificate.
-pub(crate) struct MemberSecurity(Arc<SecurityHandler>);
+pub(crate) struct MemberSecurity {
+    handler: Arc<SecurityHandler>,
+    /// Whether this start has formed a new cluster, in which no token is recorded yet.
+    is_founder: bool,
+}
 
 /// The workers that core 0 runs to give the security handler access to the metadata.
 pub(crate) struct SecurityTasks {
@@ -130,6 +135,7 @@ pub(crate) async fn start(
     // thread.
     std::mem::forget(dir.lock()?);
 
+    let was_member = matches!(dir_state, DataDirState::Member(..));
     let (member, holder) = match dir_state {
         DataDirState::Blank(member) => (member, CertificateHolder::UnjoinedNode),
         DataDirState::Member(_, member) => {
@@ -174,7 +180,7 @@ pub(crate) async fn start(
         StartupCredentials::Applicant(_, tls) => tls.clone(),
     };
     settings.set_startup_security(Some((dir.clone(), tls)));
-    Ok(Some(JoiningSecurity { dir, credentials }))
+    Ok(Some(JoiningSecurity { dir, credentials, was_member }))
 }
 
 /// Stores the authority and a certificate, and starts to handle security requests.
@@ -270,7 +276,9 @@ impl JoiningSecurity {
                 "cannot store this node's address, so commands on this machine need it as a flag: {error}"
             );
         }
-        Ok(MemberSecurity(handler))
+
+        let has_joined = member.is_replacement || !member.learners.is_empty();
+        Ok(MemberSecurity { handler, is_founder: !self.was_member && !has_joined })
     }
 }
 
@@ -286,20 +294,16 @@ impl MemberSecurity {
         listener_options: &corelog_front::ListenerOptions,
     ) -> SecurityTasks {
         let anonymous = AnonymousAclCreator::new();
-        // A node that has just joined has not stored the cluster's feature level yet.
-        let has_joined = member.is_replacement || !member.learners.is_empty();
-        let is_behind = has_joined || member.feature_level >= LEVEL_OF_JOIN_TOKENS;
-
         let cluster = ClusterContext {
             local_node: identity.node,
             stored_feature_level: member.feature_level,
-            catching_up_since: is_behind.then(Instant::now),
+            catching_up_since: (!self.is_founder).then(Instant::now),
             member_list: member_list.clone(),
             directories: directories.clone(),
             access: listener_options.access.clone(),
             anonymous_acls: anonymous.clone(),
         };
-        SecurityTasks { anonymous_acls: anonymous, entries: self.0.attach_cluster(cluster) }
+        SecurityTasks { anonymous_acls: anonymous, entries: self.handler.attach_cluster(cluster) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Nodes get another version of corelog, one after the other, and go back to the one before.
+//! Nodes of the previous release get this version, one after the other, and go back.
 //!
 //! Fault model: a node is stopped or killed, and goes on from its data with the other binary. Any
 //! mix of the two versions serves meanwhile, and every second time another node is killed in it. At

@@ -1,9 +1,7 @@
 //! Tests that memory and time are bounded, and that bulk traffic doesn't delay urgent traffic.
 
 use corelog_base::{CoreId, NodeId};
-use corelog_peers::{
-    DropReason, LocalNode, ReceivedFrame, SendOutcome, TrafficClass, TransportOptions,
-};
+use corelog_peers::{DropReason, ReceivedFrame, SendOutcome, TrafficClass, TransportOptions};
 
 use crate::world::{MS, SECOND, World, frame_number, local_node, send};
 
@@ -11,8 +9,8 @@ const KIB: usize = 1 << 10;
 
 fn small_limits() -> TransportOptions {
     TransportOptions {
-        frame_bytes_max: 512 << 10,
-        long_frames_version: Some(2),
+        urgent_frame_bytes_max: 512 << 10,
+        bulk_frame_bytes_max: 512 << 10,
         received_bulk_bytes_max: 1 << 20,
         queue_bytes_max: 2 << 20,
         connections_max: 3,
@@ -156,21 +154,14 @@ fn frames_for_unknown_or_unreachable_cores_are_dropped() {
 }
 
 #[test]
-fn a_long_frame_goes_only_to_a_node_that_can_take_it() {
-    let mut world = World::new(9, 3);
-    world.options = small_limits();
-    let newer = |node| LocalNode { versions: 1..=2, ..local_node(node, 0) };
-    let sender = world.start(newer(0));
-    let receiver = world.start(newer(1));
-    let _older = world.start(local_node(2, 0));
-
-    for node in [1, 2] {
-        assert_eq!(send(&sender, (node, 0), TrafficClass::Urgent, 0, 1), SendOutcome::Queued);
-        world.run_until(SECOND, || sender.reachability(node).is_some());
-    }
+fn only_a_bulk_frame_may_be_long() {
+    let mut world = World::new(9, 2);
+    let bulk_frame_bytes_max = TransportOptions::default().bulk_frame_bytes_max;
+    world.options = TransportOptions { bulk_frame_bytes_max, ..small_limits() };
+    let sender = world.start(local_node(0, 0));
+    let receiver = world.start(local_node(1, 0));
 
     let too_long = SendOutcome::Dropped(DropReason::TooLong);
-    assert_eq!(send(&sender, (2, 0), TrafficClass::Bulk, 1, 3000 * KIB), too_long);
     assert_eq!(send(&sender, (1, 0), TrafficClass::Urgent, 1, 3000 * KIB), too_long);
 
     assert_eq!(send(&sender, (1, 0), TrafficClass::Bulk, 1, 3000 * KIB), SendOutcome::Queued);

@@ -14,6 +14,8 @@ mod lost_tails;
 mod offset_jumps;
 mod offsets;
 mod preferred_leaders;
+#[cfg(debug_assertions)]
+mod raising;
 mod recovered_transactions;
 mod replacing;
 mod restored_ids;

@@ -127,35 +127,6 @@ fn a_node_joins_although_the_first_member_is_cut_off() {
     new.is_ready();
 }
 
-#[cfg(debug_assertions)]
-#[test]
-fn an_upgraded_node_admits_nobody_until_it_is_finalized() {
-    use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_OF_SAFETY_RULES};
-    use corelog_simkafka::planted;
-
-    let world = World::new();
-    planted::cap_feature_level(LEVEL_OF_SAFETY_RULES - 1);
-    let [a] = world.grown();
-    let b = world.node();
-    a.stop();
-    planted::cap_feature_level(FEATURE_LEVEL_MAX);
-    a.start_alone();
-
-    b.join(&a.name());
-    b.is_unready("`corelog cluster upgrade finalize`");
-    assert_eq!(b.identity(), None);
-
-    a.says("is not finalized");
-    let command = finding(&a, "level_not_finalized").command;
-    assert_eq!(command.as_deref(), Some("corelog cluster upgrade finalize"));
-
-    let terminal = Terminal::new(&world.sim.add_host().runtime(CoreId(0)), a.address());
-    let finalizing =
-        async move { terminal.run(OperatorCommand::Finalize(FEATURE_LEVEL_MAX)).await };
-    a.wait_for(finalizing).unwrap().unwrap();
-    b.is_ready();
-}
-
 /// Node 3 goes to another machine, as a pod does. Its name leads to its old address, then nowhere,
 /// then to the new one.
 fn check_late_name(bring_data: impl Fn(&Node, &Node)) {

@@ -3,8 +3,6 @@
 use corelog_base::{MirrorRole, PartitionIndex, TopicId};
 use corelog_client::{NewTopic, TopicPartition};
 use corelog_cluster::AclOperation::{Alter, ClusterAction, Create, Describe};
-use corelog_cluster::FEATURE_LEVEL_MAX;
-use corelog_node::planted;
 use corelog_simkafka::run_with_client;
 use corelog_wire::kafka::{AlterMirrorRequest, MirrorTargetData};
 
@@ -60,18 +58,6 @@ fn every_node_takes_changes_and_none_lists_old_targets() {
         trio.cut_off(2);
         check_told(&trio, 2, list(), "NOT_CONTROLLER").await;
     });
-}
-
-#[test]
-fn mirrors_wait_for_the_end_of_an_upgrade() {
-    planted::cap_feature_level(5);
-    trio::check(async |trio| {
-        trio.create_topic("t", &[0, 1, 2]).await;
-        for node in 0..3 {
-            check_told(&trio, node, creation("new"), "cluster upgrade finalize").await;
-        }
-    });
-    planted::cap_feature_level(FEATURE_LEVEL_MAX);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Nodes whose own settings differ in whether they enforce ACLs.
 
-use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_FEATURE};
+use corelog_cluster::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
 use corelog_node::planted;
 use corelog_wire::kafka::{DescribeClientQuotasResponse, ErrorCode, UpdateFeaturesResponse};
 
@@ -66,19 +66,23 @@ fn the_command_can_be_taken_back() {
 }
 
 #[test]
-fn a_mix_is_a_warning_until_the_upgrade_is_finalized() {
-    planted::cap_feature_level(5);
-    trio::check_with([ADMIN, CLOSED, CLOSED], async |trio| {
-        planted::cap_feature_level(FEATURE_LEVEL_MAX);
-        for (node, flags) in [(0, ADMIN), (1, CLOSED), (2, CLOSED), (2, OPEN)] {
-            trio.restart(node, flags).await;
-        }
-
+fn a_mix_is_a_warning_until_all_nodes_enforce_acls() {
+    trio::check_with([ADMIN, CLOSED, OPEN], async |trio| {
         assert!(is_open(&trio, 2).await);
         assert!(warning(&trio).await.contains("of the others: 2."));
 
         trio.restart(2, CLOSED).await;
-        assert_eq!(set(&trio, 0, LEVEL_FEATURE, FEATURE_LEVEL_MAX).await, ErrorCode::NONE);
+        trio.restart(2, OPEN).await;
+        assert!(!is_open(&trio, 2).await);
+    });
+}
+
+#[test]
+fn acls_hold_through_an_upgrade_from_the_previous_release() {
+    planted::cap_feature_level(FEATURE_LEVEL_MIN);
+    trio::check_with([ADMIN, CLOSED, CLOSED], async |trio| {
+        assert_eq!(warning(&trio).await, "");
+        planted::cap_feature_level(FEATURE_LEVEL_MAX);
         trio.restart(2, OPEN).await;
         assert!(!is_open(&trio, 2).await);
     });

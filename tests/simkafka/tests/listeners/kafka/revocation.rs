@@ -3,11 +3,10 @@
 use corelog_auth::ScramHash;
 use corelog_base::MirrorRole;
 use corelog_cluster::{
-    Acl, AclOperation, CLUSTER_RESOURCE, FEATURE_LEVEL_MAX, PatternType, Permission, PolicyRequest,
-    ResourceType, ScramMechanism, UserChange,
+    Acl, AclOperation, CLUSTER_RESOURCE, PatternType, Permission, PolicyRequest, ResourceType,
+    ScramMechanism, UserChange,
 };
 use corelog_front::login::derive_stored_credentials;
-use corelog_node::planted;
 use corelog_wire::kafka::{ApiKey, ResponseHeader};
 
 use super::alter_mirror;
@@ -104,7 +103,7 @@ async fn ask_late(trio: &ThreeNodeCluster, late: i32, cases: &[Case]) -> Vec<Str
 }
 
 /// Each of them would change the metadata.
-fn changes(topics: Topics, level: u16) -> Vec<Case> {
+fn changes(topics: Topics) -> Vec<Case> {
     use ApiKey::{AlterClientQuotas, AlterConfigs, AlterUserScramCredentials, CreateAcls};
     let mut cases = all(topics);
     cases.retain(|case| {
@@ -123,44 +122,33 @@ fn changes(topics: Topics, level: u16) -> Vec<Case> {
         Case::of(of! { AlterPartitionReassignmentsRequest timeout_ms: 30_000,
             topics: one! { ReassignableTopic name: topics.name, corelog_copies: 1 } }),
     ]);
-    if level == FEATURE_LEVEL_MAX {
-        cases.push(alter_mirror::creation("mirror"));
-        cases.push(alter_mirror::change(topics.id, 0, MirrorRole::Fenced));
-    }
+    cases.push(alter_mirror::creation("mirror"));
+    cases.push(alter_mirror::change(topics.id, 0, MirrorRole::Fenced));
     cases
 }
 
 fn check_nothing_changes(revocation: PolicyRequest) {
-    for level in [FEATURE_LEVEL_MAX, 5] {
-        let revocation = revocation.clone();
-        planted::cap_feature_level(level);
-        trio::check_with([LOGINS; 3], async move |trio| {
-            let name = "orders";
-            let doomed = trio.create_topic("doomed", &[0, 1, 2]).await;
-            let id = trio.create_topic(name, &[0, 1, 2]).await;
-            let cases = changes(Topics { name, id, doomed }, level);
-            let stays_connected = matches!(revocation, PolicyRequest::DeleteAcls(_));
+    trio::check_with([LOGINS; 3], async move |trio| {
+        let name = "orders";
+        let doomed = trio.create_topic("doomed", &[0, 1, 2]).await;
+        let id = trio.create_topic(name, &[0, 1, 2]).await;
+        let cases = changes(Topics { name, id, doomed });
+        let stays_connected = matches!(revocation, PolicyRequest::DeleteAcls(_));
 
-            let controller = revoke_behind(&trio, 2, revocation).await;
-            let state = || trio.broker(controller).image(|image| image.snapshot());
-            let before = state();
+        let controller = revoke_behind(&trio, 2, revocation).await;
+        let state = || trio.broker(controller).image(|image| image.snapshot());
+        let before = state();
 
-            let mut answers = ask_late(&trio, 2, &cases).await;
-            // A request or its answer may be lost while the links come back. Clients then retry.
-            if stays_connected && answers.iter().all(|told| told.contains("REQUEST_TIMED_OUT")) {
-                answers = ask_late(&trio, 2, &cases).await;
-            }
+        let mut answers = ask_late(&trio, 2, &cases).await;
+        // A request or its answer may be lost while the links come back. Clients then retry.
+        if stays_connected && answers.iter().all(|told| told.contains("REQUEST_TIMED_OUT")) {
+            answers = ask_late(&trio, 2, &cases).await;
+        }
 
-            assert!(state() == before, "{answers:#?}");
-            assert!(
-                answers.iter().all(|told| told.contains("_AUTHORIZATION_FAILED")),
-                "{answers:#?}"
-            );
-            assert!(!stays_connected || answers.len() == cases.len());
-        });
-    }
-
-    planted::cap_feature_level(FEATURE_LEVEL_MAX);
+        assert!(state() == before, "{answers:#?}");
+        assert!(answers.iter().all(|told| told.contains("_AUTHORIZATION_FAILED")), "{answers:#?}");
+        assert!(!stays_connected || answers.len() == cases.len());
+    });
 }
 
 #[test]
