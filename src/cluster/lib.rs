@@ -68,11 +68,10 @@ pub use plan::{
     PARTITIONS_PER_TOPIC_MAX, PRODUCER_IDS_PER_BLOCK, Reassignment, SurvivingReplica, TierRequest,
     TopicSpec, check_mirror_level, check_pair_level, check_policy_level, check_tier_level,
     drains_without_space, drains_without_target, find_duplicates, moves_held_by_pins,
-    plan_add_partitions, plan_admit, plan_automatic_upgrade, plan_bootstrap,
-    plan_config_file_report, plan_configs, plan_create_topic, plan_delete_topic,
-    plan_finalize_upgrade, plan_force_reconfigure, plan_maintenance, plan_mirror,
-    plan_move_completion, plan_node_state, plan_policy, plan_producer_ids, plan_reassign,
-    plan_register_node, plan_replication_factor, plan_tier,
+    plan_add_partitions, plan_admit, plan_bootstrap, plan_config_file_report, plan_configs,
+    plan_create_topic, plan_delete_topic, plan_finalize_upgrade, plan_force_reconfigure,
+    plan_maintenance, plan_mirror, plan_move_completion, plan_node_state, plan_policy,
+    plan_producer_ids, plan_reassign, plan_register_node, plan_replication_factor, plan_tier,
 };
 pub use policy::{
     Acl, AclDecision, AclFilter, AclOperation, Acls, CLUSTER_RESOURCE, CallerIdentity,
@@ -82,13 +81,13 @@ pub use policy::{
     SecurityPolicy, StoredLogin, TWIN_SALT_BYTES, UserChange, UserCredential, Users,
 };
 pub use record::{
-    AdmittedNode, ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, LEVEL_FEATURE,
-    LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_ENFORCEMENT, LEVEL_OF_JOIN_TOKENS, LEVEL_OF_LONG_REPORTS,
-    LEVEL_OF_LOOKUPS, LEVEL_OF_MIRROR_FACTS, LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_REGISTRY,
-    LEVEL_OF_REQUESTED_ELECTIONS, LEVEL_OF_SAFE_DEFAULTS, LEVEL_OF_SAFETY_RULES,
-    LEVEL_OF_SKIPPED_OFFSETS, LEVEL_OF_TIERING, ListenerAddress, MetadataRecord, MetadataSnapshot,
-    MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState, OffsetFloor,
-    PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
+    AdmittedNode, ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, LEVEL_FEATURE,
+    LEVEL_OF_BUCKET_CHECKS, LEVEL_OF_LONG_REPORTS, LEVEL_OF_LOOKUPS, LEVEL_OF_MIRROR_FACTS,
+    LEVEL_OF_OFFSET_JUMPS, LEVEL_OF_REGISTRY, LEVEL_OF_REQUESTED_ELECTIONS, LEVEL_OF_SAFE_DEFAULTS,
+    LEVEL_OF_SAFETY_RULES, LEVEL_OF_SKIPPED_OFFSETS, LEVEL_OF_TIERING, ListenerAddress,
+    MetadataRecord, MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration,
+    NodeState, OffsetFloor, PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS,
+    TopicCreated,
 };
 pub use settings::{
     BrokerSettings, CleanupPolicy, CompactionSettings, Compression, Durability, GroupLimits,

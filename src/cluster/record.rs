@@ -117,10 +117,6 @@ pub(crate) const LEVEL_OF_FORCED_RECONFIGURATION: u16 = 4;
 /// own records or messages.
 pub const LEVEL_OF_SAFETY_RULES: u16 = 5;
 
-/// The feature level from which join tokens are counted and can be revoked, and the certificate
-/// authority can be replaced while nodes run.
-pub const LEVEL_OF_JOIN_TOKENS: u16 = 6;
-
 /// The feature level from which a node's metrics report for the status may exceed 256 KiB.
 pub const LEVEL_OF_LONG_REPORTS: u16 = 6;
 
@@ -130,10 +126,6 @@ pub const LEVEL_OF_LOOKUPS: u16 = 6;
 
 /// The feature level from which a cluster has users, ACLs and quotas.
 pub(crate) const LEVEL_OF_POLICY: u16 = 5;
-
-/// The feature level from which the controller authorizes forwarded changes, and records that ACLs
-/// are enforced.
-pub const LEVEL_OF_ENFORCEMENT: u16 = 6;
 
 /// The feature level from which topics can mirror those of another cluster.
 pub(crate) const LEVEL_OF_MIRRORS: u16 = 6;
@@ -165,9 +157,12 @@ pub const LEVEL_OF_REGISTRY: u16 = 9;
 /// enforce.
 pub const LEVEL_OF_SAFE_DEFAULTS: u16 = 10;
 
-/// The feature levels at which this version can be part of a cluster with several nodes. A new
-/// cluster is formed at the lowest one.
-pub const SUPPORTED_FEATURE_LEVELS: RangeInclusive<u16> = 2..=FEATURE_LEVEL_MAX;
+/// The oldest feature level at which this version serves: that of the previous release. The
+/// controller raises a cluster below it, so no code needs a gate on this level or a lower one.
+pub const FEATURE_LEVEL_MIN: u16 = 9;
+
+/// The feature levels at which this version serves. Two nodes connect only if they share one.
+pub const SUPPORTED_FEATURE_LEVELS: RangeInclusive<u16> = FEATURE_LEVEL_MIN..=FEATURE_LEVEL_MAX;
 
 /// A broker as it is registered in the metadata: its addresses, capabilities and state.
 #[derive(Clone, PartialEq, Eq, Debug)]

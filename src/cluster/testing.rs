@@ -4,8 +4,7 @@ use corelog_base::{NodeId, RaftMember, TopicId};
 
 use crate::{
     ClusterId, ConfigChange, ConfigOperation, MetadataChange, MetadataImage, MetadataRecord,
-    NodeRegistration, ObservedState, TopicSpec, plan_automatic_upgrade, plan_bootstrap,
-    plan_create_topic, plan_register_node,
+    NodeRegistration, ObservedState, TopicSpec, plan_bootstrap, plan_create_topic,
 };
 
 pub(crate) fn id(n: u8) -> TopicId {
@@ -49,12 +48,8 @@ pub(crate) fn cluster(nodes: i32) -> MetadataImage {
     let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(0)]);
     let _ = apply(&mut image, &records);
     for n in 0..nodes {
-        let records = plan_register_node(&image, &node(n)).unwrap();
-        let _ = apply(&mut image, &records);
+        let _ = image.apply(&MetadataRecord::Node(node(n)));
     }
-
-    let records = plan_automatic_upgrade(&image);
-    let _ = apply(&mut image, &records);
     image
 }
 

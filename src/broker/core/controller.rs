@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, NodeId};
-use corelog_cluster::{ErrorKind, LEVEL_OF_ENFORCEMENT};
+use corelog_cluster::ErrorKind;
 
 use super::peers::PeerCallError;
 use super::{Core, peers};
@@ -110,7 +110,7 @@ async fn forward_admin_request(
     wait_max: Duration,
 ) -> Result<AdminReply> {
     let deadline = core.rt.now() + wait_max;
-    let request = PeerRequest::Admin(authorize_for_old_controller(core, request).await?);
+    let request = PeerRequest::Admin(request);
     if !peers::supports_call(core, node, request.call()) {
         return Err(Error::Cluster(corelog_cluster::Error {
             kind: ErrorKind::InvalidRequest,
@@ -132,29 +132,6 @@ async fn forward_admin_request(
         Err(PeerCallError::NotSent) => Err(Error::NotController { leader: None }),
         _ => Err(Error::TimedOut),
     }
-}
-
-/// Authorizes a client's request on this node and removes its envelope, if the cluster is below
-/// [`LEVEL_OF_ENFORCEMENT`]. Otherwise returns the request unchanged.
-///
-/// Below that level no envelope is sent. So this node catches up with the controller's metadata
-/// before each attempt, and allows or refuses the request as a whole.
-async fn authorize_for_old_controller(
-    core: &Rc<Core>,
-    request: AdminRequest,
-) -> Result<AdminRequest> {
-    let is_below_level = core.view(|view| view.image.feature_level() < LEVEL_OF_ENFORCEMENT);
-    if !is_below_level || !matches!(request, AdminRequest::Envelope(..)) {
-        return Ok(request);
-    }
-
-    if !catch_up_metadata(core).await {
-        return Err(Error::NotController { leader: None });
-    }
-
-    let verdicts = core.view(|view| request.authorize(view.image));
-    verdicts.into_iter().collect::<Result<()>>()?;
-    Ok(request.without_envelope().clone())
 }
 
 /// Requests the state of the controller quorum from the controller.

@@ -174,7 +174,9 @@ mod tests {
         let observed = ObservedState::default();
         let drawn = std::cell::Cell::new(image.topics().count() as u64);
         let random = || drawn.replace(drawn.get() + 1);
-        RequestPlanner::plan(image, request.clone(), &[], &observed, TimestampMs(0), &random).reply
+        let voters = [corelog_base::RaftMember { node: NodeId(1), id: 1 }];
+        RequestPlanner::plan(image, request.clone(), &voters, &observed, TimestampMs(0), &random)
+            .reply
     }
 
     /// Plans a request and then its retry, and returns both replies. `before` is the node's image

@@ -15,7 +15,7 @@
 
 use super::MetadataImage;
 use crate::policy::PolicyRequest;
-use crate::record::{LEVEL_OF_POLICY, LEVEL_OF_SAFE_DEFAULTS};
+use crate::record::LEVEL_OF_SAFE_DEFAULTS;
 
 /// The name by which UpdateFeatures confirms a [`CopyCause`]. It is also the key of the security
 /// entry with the [`DirectoryCopies`].
@@ -152,7 +152,7 @@ impl MetadataImage {
     /// Returns whether all nodes run a version that acts on [`DirectoryCopies`]. Older versions
     /// keep the entry and ignore it, so the upgrade need not be finalized.
     pub fn notices_directory_copies(&self) -> bool {
-        self.feature_level() >= LEVEL_OF_POLICY
+        !self.is_forming()
             && self.nodes().all(|node| *node.supported_levels.end() >= LEVEL_OF_SAFE_DEFAULTS)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::MetadataImage;
 use crate::policy::{Acls, PolicyRequest, Quotas, SecurityEntries, SecurityPolicy, Users};
-use crate::record::{LEVEL_OF_POLICY, LEVEL_OF_SAFE_DEFAULTS};
+use crate::record::LEVEL_OF_SAFE_DEFAULTS;
 
 impl MetadataImage {
     pub fn users(&self) -> &Users {
@@ -29,7 +29,7 @@ impl MetadataImage {
     /// Returns whether each node that may become the controller ends a password together with its
     /// certificate authority. Older versions can read the records, so no finalization is needed.
     pub fn ties_passwords_to_authority(&self) -> bool {
-        self.feature_level() >= LEVEL_OF_POLICY
+        !self.is_forming()
             && self.nodes().all(|node| *node.supported_levels.end() >= LEVEL_OF_SAFE_DEFAULTS)
     }
 

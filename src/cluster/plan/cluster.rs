@@ -7,10 +7,7 @@ use corelog_base::{RaftMember, TimestampMs, is_later_incarnation};
 
 use super::files::plan_configs_for_second_node;
 use crate::ObservedState;
-use crate::record::{
-    FEATURE_LEVEL_MAX, LEVEL_FEATURE, LEVEL_OF_MOVES, MetadataRecord, NodeRegistration,
-    SUPPORTED_FEATURE_LEVELS,
-};
+use crate::record::{FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataRecord, NodeRegistration};
 use crate::{ClusterId, Error, ErrorKind, MetadataImage};
 
 /// The number of producer ids that one metadata record allocates.
@@ -25,10 +22,11 @@ const CLOCK_PRODUCER_ID_MAX: i64 = 1 << 52;
 /// The producer id from which none are skipped, so that skipping can't use them up.
 const SKIPPING_PRODUCER_IDS_END: i64 = 1 << 61;
 
-/// Returns the initial records that the metadata still lacks: the cluster id, the lowest feature
-/// level, and the controller quorum `voters`.
+/// Returns the records that the metadata lacks before a node can serve: the cluster id, the
+/// controller quorum `voters`, and a supported feature level.
 ///
-/// This also completes the metadata that an earlier release has created.
+/// A new cluster gets the highest level. One of an earlier release is raised to the lowest, so its
+/// nodes can still go back to the previous release.
 pub fn plan_bootstrap(
     image: &MetadataImage,
     id: ClusterId,
@@ -38,40 +36,22 @@ pub fn plan_bootstrap(
     if image.cluster_id().is_none() {
         records.push(MetadataRecord::Cluster(id));
     }
-    // Below this level a cluster has only one node, so no other node can be too old for it.
-    if image.feature_level() < *SUPPORTED_FEATURE_LEVELS.start() {
-        records.push(feature_level_record(*SUPPORTED_FEATURE_LEVELS.start()));
-    }
+    // The initial voters precede the level, or they would count as a change of the members.
     if image.voters().is_empty() {
         records.push(MetadataRecord::Voters(voters.to_vec()));
+    }
+
+    let levels = image.local().feature_levels();
+    if image.cluster_id().is_none() {
+        records.push(feature_level_record(*levels.end()));
+    } else if image.needs_raise() {
+        records.push(feature_level_record(*levels.start()));
     }
     records
 }
 
 fn feature_level_record(level: u16) -> MetadataRecord {
     MetadataRecord::Feature { name: LEVEL_FEATURE.into(), level }
-}
-
-/// Returns the record that raises the feature level without an operator, if one is due.
-///
-/// A new cluster gets the highest level that all nodes support. An existing one stops before the
-/// levels that an operator must finalize, so its nodes can still be downgraded.
-pub fn plan_automatic_upgrade(image: &MetadataImage) -> Vec<MetadataRecord> {
-    // A voter that has not registered may support only the lowest level.
-    let mut voters = image.voters().iter();
-    if voters.any(|voter| image.node(voter.node).is_none()) {
-        return Vec::new();
-    }
-
-    let automatic_max = if image.feature_level() <= *SUPPORTED_FEATURE_LEVELS.start() {
-        FEATURE_LEVEL_MAX
-    } else {
-        LEVEL_OF_MOVES
-    };
-    let supported = image.nodes().map(|node| *node.supported_levels.end()).min();
-    let target = supported.map_or(0, |supported| supported.min(automatic_max));
-
-    if target > image.feature_level() { vec![feature_level_record(target)] } else { Vec::new() }
 }
 
 /// Returns the record that raises the feature level to `target`, or none if the cluster has that
@@ -137,29 +117,19 @@ pub fn plan_finalize_upgrade(
     Ok(vec![feature_level_record(target)])
 }
 
-/// Checks that the feature level allows nodes to join and leave, and partitions to move.
+/// Checks that nodes may join and leave, and partitions may move.
 ///
 /// # Errors
-/// `InvalidRequest`, naming the node with the older release.
+/// `InvalidRequest` while the cluster is forming.
 pub(super) fn check_moves_supported(image: &MetadataImage) -> Result<(), Error> {
-    if image.feature_level() >= LEVEL_OF_MOVES {
+    if !image.is_forming() {
         return Ok(());
     }
 
-    let is_old = |node: &&NodeRegistration| *node.supported_levels.end() < LEVEL_OF_MOVES;
-    let outdated = image.nodes().find(is_old).map(|node| node.id);
     let mut voters = image.voters().iter().map(|voter| voter.node);
-    let unregistered = voters.find(|node| image.node(*node).is_none());
-
-    let message = match (outdated, unregistered) {
-        (Some(node), _) => format!(
-            "node {node} runs an older version of corelog, which doesn't support changes of the members: \
-             start the newer version there"
-        ),
-        (None, Some(node)) => {
-            format!("node {node} has not started yet, and may run an older version")
-        }
-        (None, None) => "the last node has only just been upgraded: try again".into(),
+    let message = match voters.find(|node| image.node(*node).is_none()) {
+        Some(node) => format!("the cluster is new, and node {node} has not started yet"),
+        None => "the last node has only just started: try again".into(),
     };
     Err(Error::new(ErrorKind::InvalidRequest, message))
 }
@@ -196,9 +166,8 @@ pub fn plan_register_node(
         ));
     }
 
-    // From the level of moves on, only admitted nodes may register.
     let is_member = image.metadata_replicas().iter().any(|member| member.replica.node == node.id);
-    if registered.is_none() && !is_member && image.feature_level() >= LEVEL_OF_MOVES {
+    if registered.is_none() && !is_member {
         return refuse(format!(
             "node {} is not a member of this cluster, or has left it: start it with an empty data directory",
             node.id
@@ -254,7 +223,7 @@ pub(super) fn require_feature_level(
     level: u16,
     feature: &str,
 ) -> Result<(), Error> {
-    if image.feature_level() >= level {
+    if image.feature_level() >= level && !image.is_forming() {
         return Ok(());
     }
     if image.is_forming() {

@@ -17,9 +17,7 @@ use corelog_base::{CollectTree, NodeId};
 use crate::MetadataImage;
 use crate::config::Configs;
 use crate::config::{CLUSTER_WIDE_SETTINGS, ClusterWideSetting, ConfigLayers};
-use crate::record::{
-    ConfigScope, ConfigsChanged, LEVEL_OF_SAFETY_RULES, MetadataRecord, NodeConfigFile,
-};
+use crate::record::{ConfigScope, ConfigsChanged, MetadataRecord, NodeConfigFile};
 
 /// A started node's report of the cluster-wide settings in its configuration file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +43,7 @@ pub fn plan_config_file_report(
     report: &ConfigFileReport,
 ) -> Vec<MetadataRecord> {
     let registered = image.node(report.node).map(|node| node.incarnation);
-    if image.feature_level() < LEVEL_OF_SAFETY_RULES || registered != Some(report.incarnation) {
+    if image.is_forming() || registered != Some(report.incarnation) {
         return Vec::new();
     }
 

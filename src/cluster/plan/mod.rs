@@ -34,8 +34,8 @@ mod topics;
 
 pub use admission::{AdmissionRequest, MetadataReplica, plan_admit};
 pub use cluster::{
-    PRODUCER_IDS_PER_BLOCK, plan_automatic_upgrade, plan_bootstrap, plan_finalize_upgrade,
-    plan_producer_ids, plan_register_node,
+    PRODUCER_IDS_PER_BLOCK, plan_bootstrap, plan_finalize_upgrade, plan_producer_ids,
+    plan_register_node,
 };
 pub use configs::{ConfigChange, ConfigOperation, ConfigResource, plan_configs};
 pub use drain::{drains_without_space, drains_without_target};

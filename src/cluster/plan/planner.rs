@@ -21,12 +21,9 @@
 
 use corelog_base::GroupId;
 
-use super::cluster::plan_automatic_upgrade;
 use super::layout::{PlanOrigin, PlannedLayout};
 use super::{disks, drain, leaders, membership, racks, redirect, replica_counts, replication};
-use crate::record::{
-    LEVEL_OF_MOVES, MetadataRecord, MoveReason, PartitionMove, PartitionRegistration,
-};
+use crate::record::{MetadataRecord, MoveReason, PartitionMove, PartitionRegistration};
 use crate::{MetadataImage, ObservedState, TopicImage};
 
 /// The most moves that the planner keeps in progress at once. Moves that a client has requested
@@ -45,14 +42,13 @@ const GOAL_STEPS: [fn(&mut PlannedLayout<'_>); 8] = [
     leaders::balance_leaders,
 ];
 
-/// Runs one round of the background planner, and returns its records: a higher feature level, or
-/// changes of the metadata's members, replica moves and ACL enforcement.
+/// Runs one round of the background planner, and returns its records: changes of the metadata's
+/// members, replica moves and ACL enforcement.
 ///
 /// Returns none if there is nothing to do until the cluster changes.
 pub fn plan_maintenance(image: &MetadataImage, observed: &ObservedState) -> Vec<MetadataRecord> {
-    let upgrade = plan_automatic_upgrade(image);
-    if !upgrade.is_empty() || image.feature_level() < LEVEL_OF_MOVES {
-        return upgrade;
+    if image.is_forming() {
+        return Vec::new();
     }
 
     let mut records = membership::plan_metadata_members(image, observed);
