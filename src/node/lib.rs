@@ -40,7 +40,7 @@ pub use config::{
     SETTING_KEYS, SettingFlags, SettingKey, SettingsLoader, explain,
 };
 pub use corelog_admin::registry::run_if_schema_worker;
-pub use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
+pub use corelog_cluster::FEATURE_LEVEL_MIN;
 pub use corelog_peers::PeerTlsStage;
 pub use cores::metrics::metric_descriptions;
 pub use cores::stages::CoreStats;

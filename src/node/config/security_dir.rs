@@ -7,7 +7,7 @@
 //! | has no security directory, and no token | none: it has no certificate |
 //! | has stored a stage in `member.json` | that one |
 //! | belongs to no cluster yet | require |
-//! | is alone, has finalized its upgrade, and starts without `--insecure` | require |
+//! | is alone, and starts without `--insecure` | require |
 //! | any other | off until `corelog security enable`, because peers or clients depend on that |
 
 use std::path::PathBuf;
@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use corelog_auth::read_saved_text;
 use corelog_base::SettingUnit;
-use corelog_cluster::{LEVEL_OF_SAFETY_RULES, SUPPORTED_FEATURE_LEVELS};
 use corelog_peers::{MutualTls, PeerCredentials, PeerTlsStage};
 use corelog_tls::StoreOptions;
 use corelog_tls::authority::{JoinToken, SecurityDir};
@@ -183,11 +182,7 @@ impl NodeSettings {
         // Ignore errors here, because startup reports them later.
         let member = LocalMember::load_blocking(&self.data_dir).ok().flatten();
         let member = member.unwrap_or_else(|| LocalMember::blank(0));
-        // Users exist only from `LEVEL_OF_SAFETY_RULES` on. The lowest feature level is exempt,
-        // because a node without a peer port never records a higher one.
-        let is_unfinalized = (SUPPORTED_FEATURE_LEVELS.start() + 1..LEVEL_OF_SAFETY_RULES)
-            .contains(&member.feature_level);
-        let can_require_tls = member.members().count() <= 1 && !is_unfinalized && !self.insecure;
+        let can_require_tls = member.members().count() <= 1 && !self.insecure;
 
         match member.tls_stage {
             PeerTlsStage::Off if self.has_new_data_dir() || can_require_tls => {
@@ -298,19 +293,6 @@ mod tests {
             assert!(!settings.is_secure());
             let is_refused = settings.check_security_dir().is_err();
             assert_eq!(is_refused, stored != PeerTlsStage::Off, "{case}");
-        }
-    }
-
-    #[test]
-    fn a_node_that_may_go_back_to_the_version_before_stores_no_stage() {
-        let data = tempfile::tempdir().unwrap();
-        let settings = settings(data.path(), 1, PeerTlsStage::Off);
-        let mut member = LocalMember::load_blocking(data.path()).unwrap().unwrap();
-
-        for (level, expected) in [(4, PeerTlsStage::Off), (5, PeerTlsStage::Require)] {
-            member.feature_level = level;
-            member.save_blocking(data.path());
-            assert_eq!(settings.stage_at_start(), expected);
         }
     }
 

@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use corelog_base::{NodeId, Principal};
-use corelog_cluster::LEVEL_OF_JOIN_TOKENS;
 use corelog_front::AccessControl;
 use corelog_peers::{MemberInfo, MemberRegistry, MutualTls, Requester};
 use corelog_tls::authority::{
@@ -79,12 +78,19 @@ impl ClusterContext {
         self.member_list.borrow().feature_level.max(self.stored_feature_level)
     }
 
+    /// Returns whether the cluster is new, and can't record tokens yet. A founder assumes so until
+    /// it has the metadata.
+    fn is_forming(&self) -> bool {
+        let list = self.member_list.borrow();
+        list.is_forming || (list.members.is_empty() && self.catching_up_since.is_none())
+    }
+
     /// Decides what a machine with a valid token receives.
-    fn grant_for(&self, machine: Option<&JoiningMachine>) -> JoinGrant {
+    fn grant_for(&self, machine: &JoiningMachine) -> JoinGrant {
         let is_running = |member: &MemberInfo| {
             member.node == self.local_node.0 || self.directories.is_connected(NodeId(member.node))
         };
-        decide_grant(self.feature_level(), &self.directories.members(), is_running, machine)
+        decide_grant(&self.directories.members(), is_running, machine)
     }
 }
 
@@ -170,7 +176,7 @@ impl SecurityHandler {
         let this = Arc::clone(self);
         tokio::spawn(async move {
             while member_list
-                .wait_for(|list| list.feature_level >= LEVEL_OF_JOIN_TOKENS)
+                .wait_for(|list| !list.members.is_empty() && !list.is_forming)
                 .await
                 .is_ok()
             {
@@ -190,9 +196,12 @@ impl SecurityHandler {
         request: SecurityRequest,
     ) -> SecurityReply {
         match request {
-            SecurityRequest::Join { token, machine } => {
-                self.handle_join(&token, machine.as_ref(), requester.address).await
+            SecurityRequest::Join { token, machine: Some(machine) } => {
+                self.handle_join(&token, &machine, requester.address).await
             }
+            SecurityRequest::Join { machine: None, .. } => SecurityReply::Refused(
+                "this version of corelog is too old for the cluster: start a newer one".into(),
+            ),
             _ if matches!(
                 requester.holder,
                 CertificateHolder::Other | CertificateHolder::Applicant
@@ -203,10 +212,8 @@ impl SecurityHandler {
             SecurityRequest::Manage(_) if requester.holder != CertificateHolder::Operator => {
                 SecurityReply::Refused("this needs the authority's key".into())
             }
-            SecurityRequest::Manage(_) if self.status().feature_level < LEVEL_OF_JOIN_TOKENS => {
-                SecurityReply::Later(format!(
-                    "it has not reached feature level {LEVEL_OF_JOIN_TOKENS}"
-                ))
+            SecurityRequest::Manage(_) if !self.has_formed_cluster() => {
+                SecurityReply::Later("its cluster is new, and not all nodes have started".into())
             }
             SecurityRequest::Manage(request) => self
                 .handle_operator_request(request, requester.address)
@@ -228,11 +235,16 @@ impl SecurityHandler {
         }
     }
 
+    /// Returns whether this node is a member of a cluster that has formed.
+    fn has_formed_cluster(&self) -> bool {
+        self.cluster.get().is_some_and(|cluster| !cluster.is_forming())
+    }
+
     /// Verifies and redeems the join token in `text`. A rejection is written to the audit log.
     async fn handle_join(
         &self,
         text: &str,
-        machine: Option<&JoiningMachine>,
+        machine: &JoiningMachine,
         address: SocketAddr,
     ) -> SecurityReply {
         let result = match self.verify_token(text) {
@@ -256,7 +268,7 @@ impl SecurityHandler {
     async fn redeem_token(
         &self,
         token: &JoinToken,
-        machine: Option<&JoiningMachine>,
+        machine: &JoiningMachine,
         address: SocketAddr,
     ) -> Result<SecurityReply, LedgerError> {
         let grant = match self.cluster.get() {
@@ -267,7 +279,7 @@ impl SecurityHandler {
 
         let location = self.check_address(grant, machine, address).await;
         if let Err(reason) = &location
-            && machine.is_none_or(|machine| machine.needs_key)
+            && machine.needs_key
         {
             let principal = Some(token_principal(token));
             self.auditor.log_refusal(address, principal, reason.clone()).await;
@@ -275,18 +287,16 @@ impl SecurityHandler {
         }
 
         let id = token.id();
-        let record = TokenRecord::new(token).with_use(machine_hash(machine, address));
+        let record = TokenRecord::new(token).with_use(machine_hash(machine));
         match grant {
             JoinGrant::RetryLater(reason) => return Ok(SecurityReply::Later(reason.into())),
-            JoinGrant::Key | JoinGrant::KeyForInitialMember => {
-                self.ledger.record_locally(&id, record).await?
-            }
+            JoinGrant::KeyForInitialMember => self.ledger.record_locally(&id, record).await?,
             JoinGrant::CertificateWithoutQuorum => {
                 self.record_use_without_quorum(&id, record).await?
             }
             JoinGrant::Certificate => self.ledger.commit(&id, record).await?,
             // A new cluster can't record a use until this member has registered.
-            JoinGrant::KeyForMember(_) if self.status().feature_level < LEVEL_OF_JOIN_TOKENS => {
+            JoinGrant::KeyForMember(_) if !self.has_formed_cluster() => {
                 self.record_use_without_quorum(&id, record).await?
             }
             JoinGrant::KeyForMember(_) => match self.ledger.commit(&id, record.clone()).await {
@@ -300,7 +310,7 @@ impl SecurityHandler {
         let keys = self.keys();
         let key = || SecurityReply::Authority { pem: keys.to_pem().expose_secret().to_owned() };
         let (reply, granted) = match grant {
-            JoinGrant::Key | JoinGrant::KeyForInitialMember if location.is_ok() => {
+            JoinGrant::KeyForInitialMember if location.is_ok() => {
                 (key(), "the authority's key".to_owned())
             }
             JoinGrant::KeyForMember(node) if location.is_ok() => {
@@ -319,24 +329,21 @@ impl SecurityHandler {
     async fn check_address(
         &self,
         grant: JoinGrant,
-        machine: Option<&JoiningMachine>,
+        machine: &JoiningMachine,
         source: SocketAddr,
     ) -> Result<(), String> {
-        let status = self.status();
         let names = match grant {
             JoinGrant::KeyForInitialMember => self.join_names.clone(),
             JoinGrant::KeyForMember(node) => {
-                let claimed = status.members.into_iter().filter(|(id, _)| *id == node.0);
+                let claimed = self.status().members.into_iter().filter(|(id, _)| *id == node.0);
                 claimed.map(|(_, name)| name).collect()
             }
             _ => return Ok(()),
         };
 
-        let listening = machine.filter(|machine| machine.needs_key);
         let evidence = AddressEvidence {
-            proof: listening.map(|machine| AddressProof::from_secret(&machine.secret)),
-            // Every release with a higher feature level serves the proof.
-            source: (status.feature_level <= LEVEL_OF_JOIN_TOKENS).then_some(source.ip()),
+            proof: machine.needs_key.then(|| AddressProof::from_secret(&machine.secret)),
+            source: (grant == JoinGrant::KeyForInitialMember).then_some(source.ip()),
         };
         if evidence.matches_any(&names).await {
             return Ok(());
@@ -494,12 +501,9 @@ fn operator_principal() -> Principal {
     Principal::user("authority-key")
 }
 
-/// Returns the id under which a machine's use of a token is counted: a hash of its secret. An
-/// earlier version sends no secret, so its IP address is hashed.
-fn machine_hash(machine: Option<&JoiningMachine>, address: SocketAddr) -> String {
-    let name =
-        machine.map_or(address.ip().to_string(), |machine| format!("secret {}", machine.secret));
-    let digest: [u8; 32] = Sha256::digest(name).into();
+/// Returns the id under which a machine's use of a token is counted: a hash of its secret.
+fn machine_hash(machine: &JoiningMachine) -> String {
+    let digest: [u8; 32] = Sha256::digest(format!("secret {}", machine.secret)).into();
     digest.map(|byte| format!("{byte:02x}"))[..MACHINE_HASH_BYTES].concat()
 }
 
@@ -561,10 +565,12 @@ mod tests {
         let address = ([127, 0, 0, 1], 1).into();
         let send = |holder, request| handler.handle_request(Requester { address, holder }, request);
 
+        let machine =
+            || Some(JoiningMachine { secret: "s".into(), incarnation: 7, needs_key: false });
         let join = |expires_in_ms| {
             let token = keys.signer().issue_token(TimestampMs(now().0 + expires_in_ms), None);
             let token = token.encode().expose_secret().to_owned();
-            SecurityRequest::Join { token, machine: None }
+            SecurityRequest::Join { token, machine: machine() }
         };
         let stage = PeerTlsStage::Dial;
 
@@ -574,6 +580,7 @@ mod tests {
                 SecurityRequest::Advance { stage },
                 SecurityRequest::AllowAnonymous { attempt: 1 },
                 SecurityRequest::Manage(OperatorRequest::ListTokens),
+                SecurityRequest::Join { token: "x".into(), machine: machine() },
                 SecurityRequest::Join { token: "x".into(), machine: None },
                 join(-1),
             ] {
@@ -599,7 +606,7 @@ mod tests {
         let stranger =
             Requester { address: ([127, 0, 0, 2], 1).into(), holder: CertificateHolder::Other };
         let unlisted = handler.handle_request(stranger, join(600_000)).await;
-        assert!(matches!(unlisted, SecurityReply::Later(_)), "not in --join");
+        assert!(matches!(unlisted, SecurityReply::Certificate { .. }), "not in --join");
 
         let SecurityReply::Status(status) =
             send(CertificateHolder::UnjoinedNode, SecurityRequest::Advance { stage }).await
