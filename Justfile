@@ -171,7 +171,7 @@ prometheus: _release
     BINARY={{release}} tests/compat/prometheus/run
 
 # For longer: just versions --rounds 100
-[doc("Upgrade a cluster from an earlier release, and go back")]
+[doc("Upgrade a cluster from the previous release, and go back")]
 [group("compatibility")]
 versions *ARGUMENTS: _release
     BINARY={{release}} OLDER=$(.ci/older) cargo run -p corelog-faults -- nodes-versions {{ARGUMENTS}}
