@@ -13,7 +13,7 @@ use std::path::Path;
 
 use corelog_base::{BucketLocation, NodeId, RecoveryConsent};
 use corelog_broker::{RecoverableNode, RecoverablePartition};
-use corelog_cluster::{ClusterId, FEATURE_LEVEL_MAX, core_of};
+use corelog_cluster::{ClusterId, FEATURE_LEVEL_MIN, core_of};
 use corelog_log::{LogOptions, scan};
 use corelog_peers::{Introduction, PeerCredentials};
 use corelog_rt::{BoxFuture, Runtime};
@@ -112,6 +112,7 @@ async fn list_or_recover(
         // Save the new id before any log changes. It blocks a start, and a repeated recovery reuses
         // it.
         let cluster = *member.recovery_target.get_or_insert_with(|| new_recovered_cluster_id(rt));
+        member.feature_level = member.feature_level.max(FEATURE_LEVEL_MIN);
         member.save(rt, dir).await?;
         force_single_member(rt, dir, logs, cluster, local.replica, placement).await?;
 
@@ -161,7 +162,6 @@ fn sole_member(mut member: LocalMember, mut local: ClusterMember, is_copy: bool)
     LocalMember {
         voters: vec![local],
         learners: Vec::new(),
-        feature_level: FEATURE_LEVEL_MAX,
         // No member is left that could rely on the lost directory's votes.
         is_replacement: false,
         recovery_target: None,
