@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::failover::until_healthy;
 use super::formation::{Node, cluster};
-use super::until::{json, until_json, until_output, until_success};
+use super::until::{until_json, until_output, until_success};
 use super::*;
 
 /// The status code, the head and the body. `headers` has a Host.
