@@ -5,7 +5,7 @@ use corelog_base::NodeId;
 
 use super::{Configs, MetadataChange, MetadataImage};
 use crate::config::{CLUSTER_WIDE_SETTINGS, ConfigLayers};
-use crate::record::{LEVEL_OF_SAFETY_RULES, NodeConfigFile};
+use crate::record::NodeConfigFile;
 
 impl MetadataImage {
     /// Returns the recorded cluster-wide settings, which replace those in each node's file. Returns
@@ -30,8 +30,8 @@ impl MetadataImage {
     pub fn is_local_file_recorded(&self) -> bool {
         let recorded = self.config_file(self.local.node());
         let is_same = recorded.is_some_and(|file| file.values == self.local.cluster_wide_values());
-        // Below this feature level, files are not reported.
-        is_same || self.feature_level() < LEVEL_OF_SAFETY_RULES
+        // Files are reported only once the cluster has formed.
+        is_same || self.is_forming()
     }
 
     /// Returns whether data may be deleted according to the settings of this image. The local file

@@ -36,7 +36,7 @@ type ReportedFiles = BTreeMap<NodeId, NodeConfigFile>;
 /// Returns the records that store a node's report, and any change of the cluster-wide settings that
 /// follows from it.
 ///
-/// There are none if the report is unchanged, the feature level is too low, or the data directory
+/// There are none if the report is unchanged, the cluster is forming, or the data directory
 /// is not the registered one.
 pub fn plan_config_file_report(
     image: &MetadataImage,

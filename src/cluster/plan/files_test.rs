@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::testing::{apply, cluster, id, node, set};
+use crate::testing::{apply, cluster, forming_cluster, id, node, set};
 use crate::{
     AdmittedNode, ConfigResource, Durability, NodeRegistration, StaticBrokerConfig, plan_configs,
     plan_register_node,
@@ -190,11 +190,8 @@ fn while_a_member_has_not_reported_only_equal_files_permit_deleting() {
 }
 
 #[test]
-fn nothing_is_recorded_while_a_downgrade_is_possible() {
-    let mut image = cluster(1);
-    let name = crate::LEVEL_FEATURE.into();
-    let level = LEVEL_OF_SAFETY_RULES - 1;
-    let _ = image.apply(&MetadataRecord::Feature { name, level });
+fn nothing_is_recorded_while_the_cluster_is_forming() {
+    let mut image = forming_cluster();
 
     start(&mut image, 0, &[(MS, "9")]);
     assert_eq!((image.cluster_settings(), image.config_files().count()), (None, 0));
