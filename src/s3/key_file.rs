@@ -154,7 +154,8 @@ fn parse_csv(file: &DecodedText) -> Result<Profiles, String> {
 
     let heading = rows.find(|row| row.iter().filter_map(field_named).count() > 1);
     let (heading, row) = heading.zip(rows.next()).ok_or(
-        "the file needs the heading Access key ID,Secret access key and a row, both with commas",
+        "the file needs the heading Access key ID,Secret access key and a row, both with commas. \
+         For other separators, run: sed -i 's/[;|\\t]/,/g' FILE",
     )?;
 
     let columns = heading.iter().zip(&row);
