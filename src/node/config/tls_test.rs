@@ -6,7 +6,8 @@ const LISTENERS: &str = "listeners=IN://127.0.0.1:1,OUT://127.0.0.1:2,CONTROLLER
 
 fn sources(file: &str, variables: &[(&str, &str)]) -> SettingsLoader {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("server.properties");
+    let name = if file.contains("\n[") { "corelog.toml" } else { "server.properties" };
+    let path = dir.path().join(name);
     std::fs::write(&path, file).unwrap();
 
     let mut sources = SettingsLoader::default();
