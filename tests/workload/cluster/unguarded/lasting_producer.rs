@@ -57,8 +57,7 @@ pub(super) async fn run_idempotent(
 
 /// Runs transactions in [`WorkloadTopic::Kept`] until `is_ending` is set, and ends the last one.
 ///
-/// The operator restarts this producer only after a restore, or after a recovery below feature
-/// level 8.
+/// The operator restarts this producer only after a restore.
 pub(super) async fn run_transactional(scenario: UnguardedScenario, is_ending: Shared<bool>) {
     let config = TransactionConfig { id: "lasting".into(), has_epoch_per_transaction: false };
     let init =

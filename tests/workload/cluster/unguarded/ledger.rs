@@ -445,8 +445,6 @@ impl ClaimLedger {
 
         if let Some(excuse) = missing_jump {
             self.excuse_reuse_of_tail(topic, excuse);
-            // Below feature level 8, a recovery decides no transaction either.
-            self.may_transactions_hang |= topic == WorkloadTopic::Kept;
         }
     }
 

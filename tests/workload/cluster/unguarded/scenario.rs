@@ -82,7 +82,7 @@ pub(super) struct ScenarioNotes {
     /// The number of backups that were restored.
     pub restore_count: u32,
     /// How often the operator has restarted the transactional producers, as the manual demands
-    /// after a restore, and after a recovery below feature level 8.
+    /// after a restore.
     pub producer_restarts: u32,
     /// The nodes that the metadata of a restored backup may lack.
     pub joined_after_backup: NodeSet,
