@@ -5,8 +5,7 @@
 //!
 //! A name is excluded by `mirror exclude`, or by the controller in the entry that deletes a topic
 //! with a target. Beyond 50,000 names, deletions are not recorded. `mirror run` reads the
-//! exclusions after it has listed the topics, and the quorum confirms that read. Version 0.3.0
-//! doesn't read them.
+//! exclusions after it has listed the topics, and the quorum confirms that read.
 //!
 //! `mirror run` and the switches store the source's retention, and each setting in which the mirror
 //! differs. They do so in one entry with the mirror's settings, and only at the target's revision.

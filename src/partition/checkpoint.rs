@@ -25,7 +25,7 @@ use crate::{
 /// The checkpoint version that is written if there are no control sections.
 const VERSION: u8 = 3;
 /// The checkpoint version that ends with control sections. Only partitions that have had a control
-/// entry use it, so older brokers can read all others.
+/// entry use it.
 const VERSION_WITH_SECTIONS: u8 = 4;
 /// The first checkpoint version that stores transactions.
 const TRANSACTIONS_VERSION_MIN: u8 = 2;

@@ -16,7 +16,7 @@ const FACTS_SECTION: SectionHeader = (2, 56);
 const HIDDEN_BELOW_SECTION: SectionHeader = (3, 8);
 /// The tag of the tier state, whose length varies.
 const TIER_TAG: u8 = 4;
-/// Follows the facts, unless no offset was skipped. It needs feature level 8.
+/// Follows the facts, unless no offset was skipped.
 const SKIPPED_OFFSETS_SECTION: SectionHeader = (5, 8);
 
 /// The encoding of a missing offset or time.
@@ -24,8 +24,7 @@ const UNKNOWN: i64 = -1;
 /// The encoding of [`CaughtUpTime::Never`].
 const NEVER_CAUGHT_UP: i64 = -2;
 
-/// The changes to a partition's mirroring and tiering that one control entry carries. All sections
-/// except the role need feature level 7.
+/// The changes to a partition's mirroring and tiering that one control entry carries.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct ControlSections {
     /// The partition's new role. An entry with this section is a *role entry*.

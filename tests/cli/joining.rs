@@ -64,7 +64,7 @@ fn a_node_that_was_removed_is_told_so_and_may_join_as_a_new_one() {
     assert_eq!(nodes[1].identity().1, 3);
 }
 
-/// It is longer than the frames that version 0.1 takes.
+/// The batch travels between the nodes in one frame, so no limit on frames may hold it back.
 #[tokio::test]
 async fn a_large_batch_of_a_single_node_gets_a_second_replica() {
     let (mut nodes, _) = nodes(2);

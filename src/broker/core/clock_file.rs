@@ -6,8 +6,6 @@
 //! | 8 | `CLGCLK`, and the version as a u16: 1 |
 //! | 4 | CRC32C of all that follows |
 //! | 32 | the fields of [`ClockCheckpoint`], each an i64 |
-//!
-//! Older versions ignore the file.
 
 use std::io;
 use std::path::Path;

@@ -122,8 +122,7 @@ pub(super) fn check_mirror_compaction(
             && let Some(policy) = changed.changes.get(POLICY)
             && policy.as_ref().map_or(compacts_by_default, |policy| policy.contains("compact"))
             && let Some(topic) = image.topic(id).filter(|topic| topic.is_mirror())
-            // The mirror process of 0.3.0 stores no source settings, and applies them with an
-            // ordinary client request.
+            // Until settings of the source are stored, its policy is not known.
             && !topic.source_settings().is_empty()
             // The source's policy is stored only while it differs from the mirror's.
             && !topic.settings().cleanup.compact

@@ -1,9 +1,8 @@
 //! The mirror's reads and writes of offsets. The check of an offset's author and the write are one
 //! step, so no client's commit falls between them.
 //!
-//! A plain commit with the client id `corelog-mirror`, as version 0.3.0 sends it, counts as the
-//! mirror's. The coordinator renews the mirror's offsets after an eighth of their retention.
-//! Offsets in Kafka are committed again by a failback.
+//! The coordinator renews the mirror's offsets after an eighth of their retention. Offsets in Kafka
+//! are committed again by a failback.
 
 use corelog_base::{LeaderEpoch, MirrorRole, TimestampMs, TopicId};
 use corelog_wire::kafka::OffsetAuthor;

@@ -9,8 +9,7 @@
 //! groups are created.
 //!
 //! The mark is made before a file is released or a placement is committed. Each core removes its
-//! mark once its replicas have started and their group records are flushed. Older versions ignore
-//! the mark.
+//! mark once its replicas have started and their group records are flushed.
 
 use std::path::Path;
 

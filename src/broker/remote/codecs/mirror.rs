@@ -38,8 +38,8 @@ impl RequestCodec for MirrorCodec {
 struct MirrorRequestV1 {
     /// The topic to create, or `None` if the request creates no topic.
     new_topic: Option<TopicSpecV1>,
-    /// The requested mirror target, encoded as a metadata record. A new topic has the id zero. From
-    /// feature level 7 on, the record may change a pair of clusters instead.
+    /// The requested mirror target, encoded as a metadata record. A new topic has the id zero. The
+    /// record may change a pair of clusters instead.
     record: Vec<u8>,
 }
 

@@ -276,7 +276,7 @@ fn reported_caught_up_age(
             return Some(Duration::ZERO);
         }
         Some(progress) => progress.caught_up_to?,
-        // Version 0.3.0 reports only its lag.
+        // Without progress, only the reported lag is left to go by.
         None => {
             let report = report?;
             if report.state != MirroringState::Running || report.lag_records != 0 {

@@ -1,7 +1,5 @@
 //! MirrorAppend and AlterMirror, which only corelog has. Each list in a response is in request
 //! order.
-//!
-//! The fields that version 0.3.0 lacks are tagged.
 
 use std::time::Duration;
 
