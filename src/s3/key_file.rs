@@ -158,7 +158,12 @@ fn parse_csv(file: &DecodedText) -> Result<Profiles, String> {
          For other separators, run: sed -i 's/[;|\\t]/,/g' FILE",
     )?;
 
-    let columns = heading.iter().zip(&row);
+    // The library keeps single quotes, and double quotes that follow a space.
+    let cells = row.iter().map(|cell| {
+        let inner = |quote: char| cell.strip_prefix(quote)?.strip_suffix(quote);
+        inner('"').or_else(|| inner('\'')).unwrap_or(cell)
+    });
+    let columns = heading.iter().zip(cells);
     let fields = columns.filter_map(|(name, value)| Some((field_named(name)?, value.to_owned())));
     Ok(Profiles::from([(UNNAMED_PROFILE.to_owned(), fields.collect())]))
 }
@@ -178,16 +183,21 @@ fn parse_ini(file: &DecodedText) -> Result<Profiles, String> {
         let fields = profiles.entry(profile.to_owned()).or_default();
         for (name, text) in entries {
             let field = field_named(name.trim_start_matches("export "));
-            let Some((field, text)) = field.zip(text) else {
+            let Some(text) = text else {
                 continue;
             };
 
-            let value = ini_value(&text).ok_or_else(|| {
+            let value = ini_value(&text);
+            if value.is_none() && (field.is_some() || further_words(&text).any(assigns_key)) {
                 let line = line_of(file, &text);
-                format!(
+                return Err(format!(
                     "line {line} has more than NAME=VALUE: split it, or put the value in quotes"
-                )
-            })?;
+                ));
+            }
+            let Some((field, value)) = field.zip(value) else {
+                continue;
+            };
+
             // The library doesn't keep the order, so neither name can override the other.
             if fields.insert(field, value.to_owned()).is_some_and(|other| other != value) {
                 return Err("the file has one key under two names: remove one of them".into());
@@ -209,8 +219,19 @@ fn ini_value(text: &str) -> Option<&str> {
 
     let comment = [" #", "\t#", " ;", "\t;"].into_iter().filter_map(|start| text.find(start)).min();
     let value = text[..comment.unwrap_or(text.len())].trim_end();
-    let has_assignment = value.split([' ', '\t', ';']).skip(1).any(|word| word.contains('='));
-    (!has_assignment && !value.ends_with(';') && !value.ends_with(" \\")).then_some(value)
+    let has_command = further_words(value)
+        .any(|word| word.contains('=') || word == "export" || assigns_key(word));
+    (!has_command && !value.ends_with(';') && !value.ends_with(" \\")).then_some(value)
+}
+
+/// Iterates over the words after the first one, as a shell separates them.
+fn further_words(text: &str) -> impl Iterator<Item = &str> {
+    text.split([' ', '\t', ';']).skip(1)
+}
+
+/// Returns whether `word` begins with the name of a [`KeyField`] and `=` or `:`.
+fn assigns_key(word: &str) -> bool {
+    word.split_once(['=', ':']).is_some_and(|(name, _)| field_named(name).is_some())
 }
 
 /// Recognizes the names that AWS's tools, MinIO, Garage, Ceph, rclone and s3cmd use.
@@ -268,6 +289,7 @@ mod tests {
             ("k.JSON", "{\n \"AccessKeyId\": \"ID\",\n \"SecretAccessKey\": \"s/+#=\"\n}"),
             ("k.csv", "Keys\n\nAccess key ID,Secret access key\n,\n\"ID\",s/+#=\n"),
             ("k.csv", "Access key ID,Secret access key\nID,s/+#=\n"),
+            ("k.csv", "Access key ID, Secret access key\n'ID', \"s/+#=\"\n"),
         ] {
             let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
             let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -315,7 +337,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_remedy_and_quotes_nothing() {
-        let cases: [(&str, &[u8], &str); 14] = [
+        let cases: [(&str, &[u8], &str); 17] = [
             ("k", b"", "aws_access_key_id"),
             ("k", b"ID:hunter2", "aws_access_key_id"),
             ("k", b"access_key=ID\naws_secret=hunter2", "aws_secret_access_key"),
@@ -324,6 +346,9 @@ mod tests {
             ("k", b"access_key=ID\nsecret_key=hunter2 AWS_REGION=r", "line 2 has more than"),
             ("k", b"access_key=ID\nsecret_key='hunter2'; session_token=t", "line 2 has more than"),
             ("k", b"access_key=ID\nsecret_key=hunter2;", "line 2 has more than"),
+            ("k", b"access_key=ID\nsecret_key=hunter2; export secret_key", "line 2 has more than"),
+            ("k", b"access_key: ID\nsecret_key: hunter2 session_token: t", "line 2 has more than"),
+            ("k", b"key_id=ID\nsecret_key=hunter2\nA=b session_token=t", "line 3 has more than"),
             ("k", b"{\n\"accessKey\": \"ID\",\n\"secretKey\": \"hunter2\"\n}", "mv k k.json"),
             ("k", b"key_id=ID\nsecret_key=a\naws_secret_access_key=hunter2", "under two names"),
             ("k", b"Access key ID,Secret access key\nID,hunter2", "mv k k.csv"),
