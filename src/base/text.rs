@@ -13,6 +13,8 @@ const CONVERT_LATIN_1: &str =
 /// The command that converts a file from UTF-16 without a byte order mark.
 const CONVERT_UTF_16: &str =
     r#"perl -i -0777 -MEncode -pe 'Encode::from_to($_, "UTF-16LE", "UTF-8")'"#;
+/// The command that converts a readable file to UTF-8 with LF line ends and no byte order marks.
+const CONVERT_TO_PLAIN: &str = r#"perl -i -0777 -MEncode -pe 'Encode::from_to($_, "UTF-16", "UTF-8") if /^(\xFF\xFE|\xFE\xFF)/; s/\r\n?/\n/g; s/^\xEF\xBB\xBF//mg'"#;
 
 /// The content of a text file.
 ///
@@ -24,6 +26,8 @@ pub struct DecodedText {
     pub text: String,
     path: PathBuf,
     has_invalid_bytes: bool,
+    /// Whether `text` has exactly the bytes of the file.
+    is_verbatim: bool,
 }
 
 /// A line of a file that can't be decoded. It displays the line's number and the remedy, and never
@@ -56,7 +60,8 @@ impl DecodedText {
         let text = text.replace("\r\n", "\n");
         let lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}'));
         let text = lines.collect::<Vec<_>>().join("\n");
-        let decoded = Self { text, path: path.to_owned(), has_invalid_bytes };
+        let is_verbatim = text.as_bytes() == bytes;
+        let decoded = Self { text, path: path.to_owned(), has_invalid_bytes, is_verbatim };
 
         decoded.reject('\0', TextErrorKind::ZeroBytes)?;
         if has_invalid_bytes && encoding != UTF_8 {
@@ -99,6 +104,14 @@ impl DecodedText {
     /// Returns the number, counted from 1, of the line that has the text's byte at `position`.
     pub fn line_at(&self, position: usize) -> usize {
         self.text.bytes().take(position).filter(|byte| *byte == b'\n').count() + 1
+    }
+
+    /// Returns the command that edits the file with a script of `sed -E`. It converts the file
+    /// first if `sed` would see other lines than those of the text, and so damage it.
+    pub fn sed_command(&self, script: &str) -> String {
+        let path = quote_path(&self.path);
+        let edit = format!("sed -i -E '{script}' {path}");
+        if self.is_verbatim { edit } else { format!("{CONVERT_TO_PLAIN} {path} && {edit}") }
     }
 
     /// Fails with the first line that has `character`.

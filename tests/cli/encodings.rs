@@ -72,7 +72,14 @@ fn the_named_command_gives_a_file_the_values_that_it_had_in_0_6() {
         "rack = 'ö'\nbroker.num.partitions = 3".encode_utf16().flat_map(u16::to_le_bytes);
     let unmarked: Vec<u8> = unmarked.collect();
 
-    let cases: [(&str, &[u8], &str, &str); 5] = [
+    let marked = "\u{feff}num.partitions = 3\r\nrack = 'ö'\r\n";
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let with_tls = b"ssl.client.auth = 'none'\nrack = 1.10\nbroker.num.partitions = 3\n";
+
+    let cases: [(&str, &[u8], &str, &str); 8] = [
+        ("marked.toml", marked.as_bytes(), "marked.toml", "ö"),
+        ("utf16.toml", &utf16, "utf16.toml", "ö"),
+        ("tls.toml", with_tls, "tls.toml", "1.10"),
         ("a.conf", b"broker.rack=a\nnum.partitions=3\n", "a.conf.properties", "a"),
         ("b.toml", b"rack = 1.10\nnum.partitions = 3 # few\n", "b.toml", "1.10"),
         ("c.properties", b"rack = 'c' # near\nnum.partitions = 3\n", "c.properties.toml", "c"),

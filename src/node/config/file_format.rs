@@ -51,7 +51,7 @@ pub(super) fn parse_config_file(file: &DecodedText, path: &Path) -> Result<Confi
 
 fn parse_properties_file(file: &DecodedText, path: &Path) -> Result<ConfigFile, String> {
     let entries = parse_properties(&file.text);
-    check_properties_file(&entries, parse_toml(&file.text, path).ok().as_deref(), path)?;
+    check_properties_file(&entries, parse_toml(&file.text, path).ok().as_deref(), file, path)?;
 
     let check = |Property { line, name, value }: &Property| {
         file.check_value(name, *line).and(file.check_value(value, *line)).err()
@@ -73,7 +73,7 @@ fn parse_toml_file(file: &DecodedText, path: &Path) -> Result<ConfigFile, String
     let pairs = parse_toml(&file.text, path).map_err(|error| {
         describe_toml_error(file, &error) + &properties_hint(&entries, path).unwrap_or_default()
     })?;
-    check_toml_file(&entries, &pairs, path)?;
+    check_toml_file(&entries, &pairs, file)?;
 
     // Only this second form of the document has the positions of its values.
     let document = DeTable::parse(&file.text).map_err(|error| describe_toml_error(file, &error))?;
@@ -261,11 +261,12 @@ mod tests {
         let entries = [Property { line: 1, name: "data".into(), value: old.display().to_string() }];
         let value = dir.path().join("a").display().to_string();
         let pairs = [RawSetting { name: "data".into(), value, origin: String::new() }];
-        assert_eq!(check_toml_file(&entries, &pairs, Path::new("f")), Ok(()));
+        let file = DecodedText::decode(b"", Path::new("f")).unwrap();
+        assert_eq!(check_toml_file(&entries, &pairs, &file), Ok(()));
 
         std::fs::create_dir(&old).unwrap();
         std::fs::write(old.join("node.json"), "{}").unwrap();
-        let error = check_toml_file(&entries, &pairs, Path::new("f")).unwrap_err();
+        let error = check_toml_file(&entries, &pairs, &file).unwrap_err();
         assert!(error.contains("mv -T"), "{error}");
     }
 

@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use corelog_auth::Property;
-use corelog_base::quote_path;
+use corelog_base::{DecodedText, quote_path};
 
 use super::NodeSettings;
 use super::kafka::is_kafka_setting;
@@ -20,6 +20,7 @@ const DATA_KEY: &str = "data";
 pub(super) fn check_properties_file(
     entries: &[Property],
     pairs: Option<&[RawSetting]>,
+    file: &DecodedText,
     path: &Path,
 ) -> Result<(), String> {
     let differs = |entry: &Property, pairs: &[RawSetting]| {
@@ -31,7 +32,7 @@ pub(super) fn check_properties_file(
         return Ok(());
     };
 
-    let edit = edit_command(entries, pairs.unwrap_or_default(), path);
+    let edit = edit_command(entries, pairs.unwrap_or_default(), file);
     let edit = edit.map(|(_, command)| command + " && ").unwrap_or_default();
     Err(format!(
         "line {line} is TOML, and has another meaning in a properties file. Correct it, or give the \
@@ -45,7 +46,7 @@ pub(super) fn check_properties_file(
 pub(super) fn check_toml_file(
     entries: &[Property],
     pairs: &[RawSetting],
-    path: &Path,
+    file: &DecodedText,
 ) -> Result<(), String> {
     // Releases before 0.2.0 read some TOML files as properties, and so took the quotes and the
     // comment of a line as a part of the path.
@@ -64,7 +65,11 @@ pub(super) fn check_toml_file(
         ));
     }
 
-    match edit_command(entries, pairs, path) {
+    match edit_command(entries, pairs, file) {
+        Some((entry, command)) if !is_misplaced(entry) => Err(format!(
+            "line {}: TOML would change the digits of {}, so put them in quotes. Run: {command}",
+            entry.line, entry.name
+        )),
         Some((Property { line, name, .. }, command)) => Err(format!(
             "line {line}: {name} is a Kafka setting, which TOML has in the section broker, as \
              broker.{name}. Run: {command}"
@@ -85,35 +90,42 @@ pub(super) fn properties_hint(entries: &[Property], path: &Path) -> Option<Strin
     })
 }
 
-/// Returns the first of Kafka's names in a TOML file without sections, and the command that moves
-/// all of them to the section `broker`.
+/// Returns an entry that needs a change in a TOML file with Kafka's names and without sections, and
+/// the command that moves those names to the section `broker` and keeps the digits of numbers.
 fn edit_command<'a>(
     entries: &'a [Property],
     pairs: &[RawSetting],
-    path: &Path,
+    file: &DecodedText,
 ) -> Option<(&'a Property, String)> {
-    if entries.iter().any(is_section) {
+    if entries.iter().any(is_section) || !entries.iter().any(|e| is_kafka_setting(&e.name)) {
         return None;
     }
 
     let mut first_misplaced = None;
+    let mut first_number = None;
     let mut edits = Vec::new();
     for entry in entries {
         let Some(value) = toml_value(pairs, entry) else {
             continue;
         };
 
-        if is_kafka_setting(&entry.name) && !NodeSettings::is_known_key(&entry.name) {
+        if is_misplaced(entry) {
             first_misplaced.get_or_insert(entry);
             edits.push(format!(r"{}s/^\s*/broker./", entry.line));
         }
         // TOML would turn a rack named `1.10` into `1.1`.
         if is_plain_number(&entry.value) && *value != entry.value {
+            first_number.get_or_insert(entry);
             edits.push(format!(r#"{}s/=\s*(\S+)/= "\1"/"#, entry.line));
         }
     }
 
-    Some((first_misplaced?, format!("sed -i -E '{}' {}", edits.join(";"), quote_path(path))))
+    Some((first_misplaced.or(first_number)?, file.sed_command(&edits.join(";"))))
+}
+
+/// Returns whether TOML has the name of `entry` only in the section `broker`.
+fn is_misplaced(entry: &Property) -> bool {
+    is_kafka_setting(&entry.name) && !NodeSettings::is_known_key(&entry.name)
 }
 
 /// Returns the value that TOML has under the name of `entry`.
