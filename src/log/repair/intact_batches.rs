@@ -64,15 +64,21 @@ async fn read_unverified(
 
     let dir = log.with(|state| state.group(group).map(|group_state| group_state.segments.dir()))?;
     let path = dir.segment_path(segment.base_offset, segment.generation);
+    let read = async |positions: Range<u64>| match read_file_lossy(&log.rt, &path, positions).await
+    {
+        // A file that the disk has lost as a whole has no intact batch.
+        Err(error) if error.is_data_loss() => Ok(Vec::new()),
+        bytes => bytes,
+    };
     let Some(map) = map else {
-        return read_file_lossy(&log.rt, &path, 0..u64::MAX).await;
+        return read(0..u64::MAX).await;
     };
 
     let start = map.mark_for_offset(offsets.start).map_or(0, |mark| mark.position);
     let next_mark = map.marks.iter().find(|mark| mark.offset >= offsets.end);
     let end = next_mark.map_or(map.settled_bytes, |mark| mark.position);
 
-    let mut bytes = read_file_lossy(&log.rt, &path, start..end.min(map.file_bytes)).await?;
+    let mut bytes = read(start..end.min(map.file_bytes)).await?;
     if end > map.file_bytes {
         bytes.extend_from_slice(&map.tail);
     }

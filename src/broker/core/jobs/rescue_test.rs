@@ -10,7 +10,7 @@ use corelog_coordinator::groups::{
 };
 use corelog_coordinator::{CoordinatorKind, CoordinatorReply, CoordinatorRequest};
 use corelog_log::{GroupConfig, LogEvent};
-use corelog_sim::Simulated;
+use corelog_sim::{ReadFault, Simulated};
 
 use super::*;
 use crate::Broker;
@@ -130,6 +130,22 @@ fn a_flipped_bit_costs_a_rescue_only_its_own_batch() {
         let batches = intact.into_batches(bench.core.log.timestamp_now());
         let record_count = |batch: &BytesMut| BatchHeader::parse(batch).unwrap().next_offset().0;
         assert_eq!(batches.iter().map(record_count).sum::<i64>(), GROUP_COUNT - 1);
+    });
+}
+
+/// A rescue retries after an error, so this one would keep the coordinator offline for good.
+#[test]
+fn a_segment_that_the_file_system_has_lost_has_no_intact_batches() {
+    const EUCLEAN: i32 = 117;
+
+    check(1, |bench| async move {
+        let (_, group, _) = set_up_corrupt_log(&bench).await;
+        let fault = ReadFault { suffix: "00000000000000000000.log", errno: EUCLEAN };
+        bench.core.rt.host().disk(|disk| disk.faults.read_fault = Some(fault));
+
+        let offsets = Offset(0)..Offset(1);
+        let intact = bench.core.log.find_intact_batches(group, &offsets).await;
+        assert!(intact.unwrap().is_empty());
     });
 }
 
