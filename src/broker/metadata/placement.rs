@@ -348,16 +348,20 @@ pub(crate) fn create_raft_group(
         .configuration_entry
         .as_ref()
         .and_then(|(_, encoded)| Configuration::from_entry_data(encoded));
-    let members = match configuration {
-        Some(configuration) => configuration.members(),
-        None => spec.voters.clone(),
+    let (members, voters) = match configuration {
+        Some(configuration) => (
+            configuration.members(),
+            [configuration.voters, configuration.outgoing_voters].concat(),
+        ),
+        None => (spec.voters.clone(), spec.voters.clone()),
     };
     let is_only_member = members.len() == 1 && members[0].id == replica_id;
+    let is_only_voter = matches!(voters[..], [only] if only.id == replica_id);
     let is_new = restored_log.is_none() && state_loss == StateLoss::Nothing;
 
     // A consumer finds that its offset was given again only if the leader epoch is higher than any
-    // that it has seen. Groups with several members skip terms in their elections.
-    if is_only_member && restored_log.is_some() && group != GroupId::METADATA {
+    // that it has seen. Groups with several voters skip terms in their elections.
+    if is_only_voter && restored_log.is_some() && group != GroupId::METADATA {
         restored.hard_state.term.0 += boot.skipped_terms();
     }
 
