@@ -22,13 +22,13 @@ pub(crate) fn raised_level(expected: &Value) -> Value {
 }
 
 /// Starts nodes and kills them, several times. `data` is the directory of one of them. Does nothing
-/// if this version has served from it.
+/// if it is new, or this version has served from it.
 pub(crate) async fn kill_first_starts<const N: usize>(
     data: &Path,
     spawn: impl Fn() -> [ChildGuard; N],
 ) {
-    let mut files = fs::read_dir(data).unwrap().map(|file| file.unwrap().file_name());
-    if files.any(|name| name.to_string_lossy().starts_with("original-")) {
+    let is_mark = |file: fs::DirEntry| file.file_name().to_string_lossy().starts_with("original-");
+    if !data.exists() || fs::read_dir(data).unwrap().map(Result::unwrap).any(is_mark) {
         return;
     }
 

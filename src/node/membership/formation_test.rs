@@ -48,6 +48,8 @@ impl SimulatedNode {
     fn respond(&self, join: &[&str]) -> Option<Introduction> {
         if let Some(view) = &self.disk.formed {
             return Some(Introduction {
+                // A member that is too old lets nobody join or rejoin, which leaves only forming.
+                versions: 1..=1,
                 membership: Some(view.clone()),
                 ..introduction(&self.name, join, self.disk.incarnation)
             });
@@ -383,7 +385,8 @@ fn a_node_joins_a_cluster_that_is_there() {
 
 #[test]
 fn an_older_member_lets_nobody_come_back() {
-    let decision = decide(&[member_response(&[("a:1", 9), ("b:1", 2)])]);
+    let member = member_response(&[("a:1", 9), ("b:1", 2)]);
+    let decision = decide(&[Introduction { versions: 1..=1, ..member }]);
     let FormationDecision::Refuse(reason) = &decision else {
         panic!("{decision:?}");
     };

@@ -182,7 +182,8 @@ impl Simulation {
         };
 
         match formation.decide() {
-            FormationDecision::Wait(_) => {}
+            // Admission is refused while the old membership has the name.
+            FormationDecision::Wait(_) | FormationDecision::RequestAdmission { .. } => {}
             FormationDecision::Rejoin { cluster, lost_incarnation: lost } => {
                 formation.rejoin(cluster, next_incarnation(lost, random));
             }
