@@ -53,15 +53,6 @@ pub(crate) fn cluster(nodes: i32) -> MetadataImage {
     image
 }
 
-/// Returns a new cluster of two voters, of which only node 0 has started.
-pub(crate) fn forming_cluster() -> MetadataImage {
-    let mut image = MetadataImage::default();
-    let records = plan_bootstrap(&image, ClusterId([5; 16]), &[voter(0), voter(1)]);
-    let _ = apply(&mut image, &records);
-    let _ = image.apply(&MetadataRecord::Node(node(0)));
-    image
-}
-
 /// Plans and applies the creation of a topic.
 pub(crate) fn create(
     image: &mut MetadataImage,
