@@ -116,7 +116,7 @@ pub(crate) fn operator_tls(data: &Path, stage: PeerTlsStage) -> Result<Option<Mu
     Ok(Some(mutual_tls(&keys, &identity, stage)))
 }
 
-/// Returns the credentials with which a starting member queries its peers before it writes anything.
+/// Returns the credentials with which a starting member queries its peers before any write.
 /// The stored certificate may have expired, so they have one that exists only in memory.
 ///
 /// # Errors
