@@ -78,8 +78,8 @@ impl ClusterContext {
         self.member_list.borrow().feature_level.max(self.stored_feature_level)
     }
 
-    /// Returns whether the cluster is new, and can't record tokens yet. A founder assumes so until
-    /// it has the metadata.
+    /// Returns whether the cluster is new, and can't record tokens yet. A node that has just
+    /// formed it assumes so until it has the metadata.
     fn is_forming(&self) -> bool {
         let list = self.member_list.borrow();
         list.is_forming || (list.members.is_empty() && self.catching_up_since.is_none())
