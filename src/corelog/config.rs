@@ -7,10 +7,8 @@ use clap::{Args, Subcommand};
 use corelog_cli::{
     CommandError, FileOwner, OutputFormat, format_table, print, print_json, run_command,
 };
-use corelog_node::{
-    SettingFlags, check_configuration, check_jaas_passwords, check_secret_files, check_start,
-    explain,
-};
+use corelog_config::{SettingFlags, explain};
+use corelog_node::{check_configuration, check_jaas_passwords, check_secret_files, check_start};
 use serde_json::json;
 
 use crate::serve::{env_variables, invalid_settings};

@@ -6,7 +6,7 @@ use std::num::NonZeroU16;
 use clap::{Args, Subcommand, value_parser};
 use corelog_base::{SettingUnit, TimestampMs};
 use corelog_cli::{CommandError, OutputFormat, format_table, print, print_json};
-use corelog_node::{SecurityClient, TOKEN_USES_MAX};
+use corelog_enrolment::{SecurityClient, TOKEN_USES_MAX};
 use corelog_tls::authority::{AuthorityKeyRing, SecurityDir};
 use corelog_tls::{ExposeSecret, format_date, now};
 use serde_json::json;

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use corelog_cli::{CommandError, FileOwner, print};
-use corelog_node::{FEATURE_LEVEL_MIN, SettingsLoader, stored_feature_level};
+use corelog_config::SettingsLoader;
+use corelog_enrolment::stored_feature_level;
+use corelog_node::FEATURE_LEVEL_MIN;
 use corelog_tls::authority::SecurityDir;
 
 use crate::serve::{env_variables, invalid_settings};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use corelog_cli::{CommandError, get_from_node, print, run_command};
-use corelog_node::NodeSettings;
+use corelog_config::NodeSettings;
 use corelog_rt::Runtime;
 
 /// The time limit of one request.

@@ -9,10 +9,12 @@ use corelog_cli::{
     CommandError, EXIT_PARTIAL, EXIT_UNREACHABLE, FileOwner, OutputFormat, format_table, print,
     print_json, run_command,
 };
-use corelog_node::{
-    AuthorityFingerprints, EnableProgress, NodeSecurityReport, PeerName, PeerTlsStage,
-    RotationStep, SecurityClient, init_security_dir, load_authority,
+use corelog_config::PeerName;
+use corelog_enrolment::{
+    AuthorityFingerprints, EnableProgress, NodeSecurityReport, RotationStep, SecurityClient,
+    init_security_dir, load_authority,
 };
+use corelog_node::PeerTlsStage;
 use corelog_tls::authority::{ADMIN, AuthorityKeyRing, SecurityDir};
 use corelog_tls::format_date;
 use serde_json::{Value, json};

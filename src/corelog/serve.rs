@@ -7,9 +7,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 use corelog_cli::CommandError;
-use corelog_node::{
-    NamesResolved, NodeSettings, SETTING_KEYS, SettingFlags, sandbox_hint, serve, wait_for_names,
-};
+use corelog_config::{NodeSettings, SETTING_KEYS, SettingFlags};
+use corelog_host::listen_names::{NamesResolved, wait_for_names};
+use corelog_host::sandbox::sandbox_hint;
+use corelog_node::serve;
 
 /// How many times in a row invalid settings with host names are read before the start fails. A DNS
 /// lookup may fail between two that succeed.

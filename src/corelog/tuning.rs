@@ -10,7 +10,7 @@ use corelog_cli::{
     CommandError, FileOwner, HostLatency, OutputFormat, measure_host_latencies, print, print_json,
     run_command,
 };
-use corelog_node::{CoreChoice, SettingsLoader};
+use corelog_config::{CoreChoice, SettingsLoader};
 use corelog_tune::{
     CoresSetting, Error, ErrorKind, Host, SettingFilter, TuningTarget, apply, inspect_host, undo,
 };

@@ -4,17 +4,15 @@ use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use corelog_config::{
+    HTTP_LISTENER_NAME, HostPort, ListenerKind, NATIVE_LISTENER_NAME, NodeSettings,
+    REGISTRY_LISTENER_NAME, auto_creates_topics_by_default,
+};
+use corelog_host::peer_address::PeerAddress;
 use corelog_tls::Protocol;
 use corelog_tls::authority::SecurityDir;
 
-use crate::config::NodeSettings;
-use crate::config::broker_configs::auto_creates_topics_by_default;
-use crate::config::listeners::HostPort;
-use crate::config::protocols::{
-    HTTP_LISTENER_NAME, ListenerKind, NATIVE_LISTENER_NAME, REGISTRY_LISTENER_NAME,
-};
 use crate::cores::plan::NodePlan;
-use crate::host::peer_address::PeerAddress;
 
 /// Prints the `is ready` line, the node's addresses and a first command to try. The broker serves
 /// even if stdout is closed and this fails.

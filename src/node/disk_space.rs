@@ -6,13 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use corelog_admin::http::HttpState;
+use corelog_config::NodeSettings;
+use corelog_data_dir::identity::has_placement_file;
+use corelog_host::checks::check_space;
 use corelog_log::is_out_of_space;
+use corelog_node_error::{Context, Error};
 use corelog_rt::Runtime;
-
-use crate::config::NodeSettings;
-use crate::data_dir::identity::has_placement_file;
-use crate::error::{Context, Error};
-use crate::host::checks::check_space;
 
 /// The pause before a write is retried on a full disk.
 const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use corelog_admin::http::{self, HttpState};
+use corelog_config::NodeSettings;
+use corelog_host::checks::wait_for_port;
+use corelog_node_error::{Context, Error};
 use corelog_rt::Runtime;
-
-use crate::config::NodeSettings;
-use crate::error::{Context, Error};
-use crate::host::checks::wait_for_port;
 
 /// Starts to serve `/metrics` on `metrics.listen`, if that is set, until the process ends.
 pub(crate) async fn open_metrics_listener(

@@ -4,18 +4,18 @@
 use std::time::{Duration, Instant};
 
 use corelog_admin::http::HttpState;
+use corelog_host::systemd::CoreLiveness;
 use corelog_metrics::{
     Finding, FindingKind, FindingSubject, HintChange, IntervalMetrics, NodeMonitor,
 };
+use corelog_metrics_collector::MetricsCollector;
+use corelog_node_error::Error;
 use corelog_rt::{Runtime, timeout};
 use futures_lite::future::{or, pending};
 
 use crate::cores::metrics::render_core_metrics;
 use crate::cores::supervisor::Supervisor;
 use crate::cores::watchdog::Watchdog;
-use crate::error::Error;
-use crate::host::systemd::CoreLiveness;
-use crate::metrics::MetricsCollector;
 use crate::process::HostProcess;
 
 /// The health problem that a core makes no progress.

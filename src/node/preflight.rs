@@ -6,33 +6,33 @@
 
 use std::path::Path;
 
+use corelog_config::NodeSettings;
+use corelog_data_dir::identity::{
+    StoredState, has_placement_file, read_identity, read_member, read_stored_state,
+};
+use corelog_data_dir::kafka_dir::check_not_kafka_dir;
+use corelog_data_dir::member::LocalMember;
+use corelog_data_dir::permissions::permissions_warning;
+use corelog_data_dir::removal;
+use corelog_enrolment::find_authority_source;
+use corelog_host::checks::{
+    assign_cpus, block_size_warning, check_ports, descriptors_warning, raise_descriptors,
+};
+use corelog_host::default_budgets::{describe_lowered_defaults, limits_requests};
+use corelog_host::latency::CpuLatencyGuard;
+use corelog_host::memory::{FittedLimits, ProcessLimits};
+use corelog_host::memory_files::{memory_limit_bytes, preferred_memory_bytes};
+use corelog_host::peer_address::{JoinListMatch, find_in_join_list};
+use corelog_host::runtime::select_runtime;
+use corelog_host::volume::check_volume;
+use corelog_membership::bootstrap::peer_count;
+use corelog_node_error::Error;
 use corelog_rt::Runtime;
 use tokio::task::LocalSet;
 
 use crate::certificates::CertificateWatcher;
-use crate::config::NodeSettings;
-use crate::data_dir::identity::{
-    StoredState, has_placement_file, read_identity, read_member, read_stored_state,
-};
-use crate::data_dir::kafka_dir::check_not_kafka_dir;
-use crate::data_dir::member::LocalMember;
-use crate::data_dir::permissions::permissions_warning;
-use crate::data_dir::removal;
 use crate::disk_space::find_lack_of_space;
-use crate::error::Error;
-use crate::host::checks::{
-    assign_cpus, block_size_warning, check_ports, descriptors_warning, raise_descriptors,
-};
-use crate::host::default_budgets::{describe_lowered_defaults, limits_requests};
-use crate::host::latency::CpuLatencyGuard;
-use crate::host::memory::{FittedLimits, ProcessLimits};
-use crate::host::memory_files::{memory_limit_bytes, preferred_memory_bytes};
-use crate::host::peer_address::{JoinListMatch, find_in_join_list};
-use crate::host::runtime::select_runtime;
-use crate::host::volume::check_volume;
 use crate::logins::LoginConfig;
-use crate::membership::bootstrap::peer_count;
-use crate::security::start::find_authority_source;
 
 /// Checks whether `serve` would pass its startup checks with these settings. Returns the lines that
 /// it would log about this machine. A warning begins with `warning:`.

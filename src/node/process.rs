@@ -14,7 +14,31 @@ use std::time::Instant;
 use corelog_admin::http::{self, HttpState};
 use corelog_admin::registry::Registry;
 use corelog_base::{CoreId, entropy};
+use corelog_config::{HTTP_LISTENER_NAME, HostPort, ListenerKind, NodeSettings};
+use corelog_data_dir::blocking::run_blocking;
+use corelog_data_dir::empty_topic_dirs::remove_empty_topic_dirs;
+use corelog_data_dir::identity::lock_data_dir;
+use corelog_data_dir::kafka_dir::check_not_kafka_dir;
+use corelog_data_dir::permissions::advise_on_access;
+use corelog_data_dir::placement::unshare_journal_blocks;
+use corelog_enrolment::delete_keys_after_removal;
+use corelog_host::address_watch::AddressWatch;
+use corelog_host::bucket_client::bucket_connector;
+use corelog_host::checks::{
+    assign_cpus, check_host, descriptors_warning, reserve_ports, segment_files_max,
+    try_reserve_default_peer_ports, wait_for_http_port,
+};
+use corelog_host::latency::CpuLatencyGuard;
+use corelog_host::machine::{CoreMain, Machine, MachineResources};
+use corelog_host::memory_files::{memory_limit_bytes, preferred_memory_bytes};
+use corelog_host::panics::install_panic_hook;
+use corelog_host::peer_address::{PeerAddress, default_peer_address};
+use corelog_host::runtime::{commit_mode, with_selected_runtime};
+use corelog_host::signals::Signals;
+use corelog_host::systemd::SystemdNotifier;
+use corelog_host::volume::check_volume;
 use corelog_log::JournalId;
+use corelog_node_error::{Context, Error, ExitReason};
 use corelog_rt::backend::Boxed;
 use corelog_rt::{
     BoxFuture, CoreHeartbeats, CorePlan, CoreThreads, PortReservation, Runtime, RuntimeKind,
@@ -25,37 +49,10 @@ use tokio::runtime::{Builder, LocalOptions};
 use tokio::sync::Mutex;
 
 use crate::banner::print_banner;
-use crate::config::NodeSettings;
-use crate::config::listeners::HostPort;
-use crate::config::protocols::{HTTP_LISTENER_NAME, ListenerKind};
 use crate::cores::plan::NodePlan;
-use crate::data_dir::blocking::run_blocking;
-use crate::data_dir::empty_topic_dirs::remove_empty_topic_dirs;
-use crate::data_dir::identity::lock_data_dir;
-use crate::data_dir::kafka_dir::check_not_kafka_dir;
-use crate::data_dir::permissions::advise_on_access;
-use crate::data_dir::placement::unshare_journal_blocks;
 use crate::disk_space::retry_while_disk_full;
-use crate::error::{Context, Error};
-use crate::exit_reason::ExitReason;
-use crate::host::address_watch::AddressWatch;
-use crate::host::bucket_client::bucket_connector;
-use crate::host::checks::{
-    assign_cpus, check_host, descriptors_warning, reserve_ports, segment_files_max,
-    try_reserve_default_peer_ports, wait_for_http_port,
-};
-use crate::host::latency::CpuLatencyGuard;
-use crate::host::machine::{CoreMain, Machine, MachineResources};
-use crate::host::memory_files::{memory_limit_bytes, preferred_memory_bytes};
-use crate::host::panics::install_panic_hook;
-use crate::host::peer_address::{PeerAddress, default_peer_address};
-use crate::host::runtime::{commit_mode, with_selected_runtime};
-use crate::host::signals::Signals;
-use crate::host::systemd::SystemdNotifier;
-use crate::host::volume::check_volume;
 use crate::metrics_listener::open_metrics_listener;
 use crate::registry_listener::open_registry_listener;
-use crate::security::start::delete_keys_after_removal;
 use crate::server::Server;
 
 /// How many batches of messages can wait in one channel between two cores.
@@ -170,7 +167,7 @@ impl HostProcess {
             runtime_options: Cell::default(),
             cores: Shared::new(None),
             reserved_ports: Cell::default(),
-            address_watch: AddressWatch::new(),
+            address_watch: AddressWatch::default(),
             buckets: bucket_connector(settings, cores),
             signals: Mutex::new(signals),
             systemd: SystemdNotifier::start(Arc::clone(&http_state)),

@@ -2,12 +2,10 @@
 
 use corelog_admin::http::{self, HttpState};
 use corelog_admin::registry::{Registry, RegistryPort};
+use corelog_config::{ListenerKind, NodeSettings, REGISTRY_LISTENER_NAME};
+use corelog_host::checks::wait_for_port;
+use corelog_node_error::{Context, Error};
 use corelog_rt::Runtime;
-
-use crate::config::NodeSettings;
-use crate::config::protocols::{ListenerKind, REGISTRY_LISTENER_NAME};
-use crate::error::{Context, Error};
-use crate::host::checks::wait_for_port;
 
 /// The part of the process's file descriptors that the registry's connections may take.
 const DESCRIPTOR_DIVISOR: u64 = 16;

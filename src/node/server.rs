@@ -12,48 +12,45 @@ use corelog_base::NodeId;
 use corelog_cluster::{
     ListenerAddress, MetadataImage, NodeEndpoint, NodeRegistration, StaticBrokerConfig,
 };
+use corelog_config::{NodeSettings, PeerName, build_static_config};
+use corelog_data_dir::identity::{DataDirState, NodeIdentity, load_data_dir_state};
+use corelog_data_dir::member::{LocalMember, metadata_replicas};
+use corelog_data_dir::removal;
+use corelog_enrolment::{JoiningSecurity, unsaved_credentials};
 use corelog_front::kafka::KafkaListenerConfig;
 use corelog_front::native::NativeAddress;
+use corelog_host::cache_sizer::CacheSizer;
+use corelog_host::checks::core_ports;
+use corelog_host::default_budgets::log_lowered_defaults;
+use corelog_host::default_ports;
+use corelog_host::machine::Machine;
+use corelog_host::memory::ProcessLimits;
+use corelog_host::peer_address::{PeerAddress, PeerAddressError, default_peer_address};
+use corelog_membership::blank_members::{self, REPLACEMENT_WAITS};
+use corelog_membership::formation_driver::WaitReporter;
+use corelog_membership::metadata_link::{MetadataLink, MetadataLinkCoreEnd};
+use corelog_membership::monitor::{IntroductionQueue, monitor_membership};
+use corelog_membership::raising::{PendingRaise, supported_levels};
+use corelog_membership::reclamation::ReclaimState;
+use corelog_membership::rendezvous::Rendezvous;
+use corelog_membership::split_brain::SplitBrainGuard;
+use corelog_membership::{bootstrap, discovery, duplicate, metadata_link};
 use corelog_metrics::FindingSubject;
+use corelog_node_error::{Error, ExitReason};
 use corelog_peers::Introduction;
 use corelog_rt::{BoxFuture, Runtime, timeout};
 use futures_lite::future::{or, pending, poll_once};
 use tokio::sync::{mpsc, watch};
 
 use crate::certificates::CertificateWatcher;
-use crate::config::broker_configs::build_static_config;
-use crate::config::{NodeSettings, PeerName};
 use crate::cores::findings::FindingReporter;
 use crate::cores::plan::NodePlan;
 use crate::cores::startup_status::report_startup_status;
 use crate::cores::supervisor::Supervisor;
-use crate::data_dir::identity::{DataDirState, NodeIdentity, load_data_dir_state};
-use crate::data_dir::member::{LocalMember, metadata_replicas};
-use crate::data_dir::removal;
 use crate::disk_space;
-use crate::error::Error;
-use crate::exit_reason::ExitReason;
-use crate::host::cache_sizer::CacheSizer;
-use crate::host::checks::core_ports;
-use crate::host::default_budgets::log_lowered_defaults;
-use crate::host::default_ports;
-use crate::host::machine::Machine;
-use crate::host::memory::ProcessLimits;
-use crate::host::peer_address::{PeerAddress, PeerAddressError, default_peer_address};
 use crate::logins::{AclEnforcement, LoginConfig};
-use crate::membership::blank_members::{self, REPLACEMENT_WAITS};
-use crate::membership::formation_driver::WaitReporter;
-use crate::membership::metadata_link::{MetadataLink, MetadataLinkCoreEnd};
-use crate::membership::monitor::{IntroductionQueue, monitor_membership};
-use crate::membership::raising::{PendingRaise, supported_levels};
-use crate::membership::reclamation::ReclaimState;
-use crate::membership::rendezvous::Rendezvous;
-use crate::membership::split_brain::SplitBrainGuard;
-use crate::membership::{bootstrap, discovery, duplicate, metadata_link};
 use crate::monitoring::monitor_cores;
 use crate::process::HostProcess;
-use crate::security::start::{self as security, JoiningSecurity};
-use crate::security::unsaved_credentials;
 
 /// How long a graceful shutdown may take. After that the process exits anyway, because acknowledged
 /// records are on disk.
@@ -182,7 +179,7 @@ impl<'a> Server<'a> {
             raise.refuse_older_nodes(&unsaved_credentials(settings, raise.member())?).await?;
         }
 
-        let security = security::start(rt, settings, &mut dir_state).await?;
+        let security = corelog_enrolment::start(rt, settings, &mut dir_state).await?;
         let names = bootstrap::candidate_names(settings, &dir_state)?;
         let certificates = CertificateWatcher::load(settings)?;
         let logins = LoginConfig::start(settings, self.http_state, self.machine.key_set()).await?;
@@ -370,7 +367,7 @@ impl<'a> Server<'a> {
         let mut supervisor = Supervisor::start(self.rt, self.machine, plan)?;
         let plan = supervisor.plan();
 
-        let introductions = IntroductionQueue::new();
+        let introductions = IntroductionQueue::default();
         let context = plan.monitor_context();
         let introduction_sender = introductions.sender.clone();
         let rendezvous =

@@ -9,9 +9,8 @@ use std::path::Path;
 
 use corelog_auth::read_value_file;
 use corelog_cluster::LEVEL_OF_SAFE_DEFAULTS;
-
-use crate::config::NodeSettings;
-use crate::security::stored_feature_level;
+use corelog_config::NodeSettings;
+use corelog_enrolment::stored_feature_level;
 
 /// The command that rewrites the characters beyond ASCII of a UTF-8 file as Java's escapes.
 const ESCAPE_FOR_JAVA: &str = r#"perl -i -MEncode -pe 's/[\x80-\xff]+/join "", map { sprintf "\\u%04x", $_ } unpack "n*", encode "UTF-16BE", decode "UTF-8", $&/ge'"#;
@@ -61,9 +60,10 @@ pub fn check_jaas_passwords(settings: &NodeSettings) -> Result<Vec<String>, Vec<
 
 #[cfg(test)]
 mod tests {
+    use corelog_config::SettingsLoader;
+    use corelog_data_dir::member::LocalMember;
+
     use super::*;
-    use crate::config::SettingsLoader;
-    use crate::data_dir::member::LocalMember;
 
     #[test]
     fn a_password_beyond_ascii_fails_the_check_until_the_upgrade_is_finalized() {

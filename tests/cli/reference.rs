@@ -11,7 +11,7 @@ use corelog_cluster::{
     ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator, ResourceType, StaticBrokerConfig,
     broker_definitions, group_definitions, topic_definitions,
 };
-use corelog_node::SETTING_KEYS;
+use corelog_config::SETTING_KEYS;
 use corelog_wire::kafka::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 
 use super::*;

@@ -35,8 +35,9 @@ pub use corelog_client::{
     DesiredNodeState, Finding, NewTopic, OfflinePartitionReport, RecoveryProspect,
 };
 #[cfg(debug_assertions)]
-pub use corelog_node::planted;
-pub use corelog_node::{ExitReason, RecoveryReport};
+pub use corelog_membership::planted;
+pub use corelog_node::RecoveryReport;
+pub use corelog_node_error::ExitReason;
 pub use corelog_wire::kafka::ErrorCode;
 pub use messages::{
     Acknowledgement, Acks, FetchParams, FetchPart, FetchedPartitionData, Leader, LeaderMetadata,

@@ -11,13 +11,14 @@ use clap::Parser;
 use corelog_admin::http::HttpState;
 use corelog_base::{CoreId, Monotonic, OffsetNumbering, RecoveryConsent};
 use corelog_broker::Broker;
+use corelog_config::{CoreChoice, NodeSettings, SettingFlags};
+use corelog_data_dir::original::FileIdentity;
 use corelog_front::ClientListener;
 use corelog_front::audit::{AuditLog, AuditReceiver};
+use corelog_host::machine::{CoreMain, Machine, MachineResources};
 use corelog_log::RecoveryScan;
-use corelog_node::{
-    CoreChoice, CoreMain, ExitReason, FileIdentity, Machine, MachineResources, NodeSettings,
-    RecoveryReport, Server, SettingFlags,
-};
+use corelog_node::{RecoveryReport, Server};
+use corelog_node_error::ExitReason;
 use corelog_rt::local::Receiver;
 use corelog_rt::{BoxFuture, HOUSEKEEPING, Notify, Runtime, Shared, oneshot};
 use corelog_sim::Host;
@@ -321,13 +322,15 @@ impl SimNode {
     /// Runs `corelog log reclaim` on the stopped node, so that its directory can rejoin the
     /// cluster.
     pub fn reclaim(&self) -> Task<Result<(), String>> {
-        self.run_offline(async |rt| corelog_node::reclaim(rt, DATA_DIR.as_ref()).await.map(drop))
+        self.run_offline(async |rt| {
+            corelog_membership::reclamation::reclaim(rt, DATA_DIR.as_ref()).await.map(drop)
+        })
     }
 
     /// Runs an offline command as a process of its own. Panics if the node is running.
     fn run_offline<T: 'static>(
         &self,
-        command: impl AsyncFnOnce(&Runtime) -> Result<T, corelog_node::Error> + 'static,
+        command: impl AsyncFnOnce(&Runtime) -> Result<T, corelog_node_error::Error> + 'static,
     ) -> Task<Result<T, String>> {
         assert!(!self.is_running(), "an offline command requires a stopped node");
 

@@ -6,11 +6,9 @@ use std::path::Path;
 
 use corelog_auth::read_value_file;
 use corelog_base::TimestampMs;
+use corelog_config::{Endpoint, ListenerKind, TlsConfig};
 use corelog_front::{CertificateAuth, ListenerTls};
 use corelog_tls::{Acceptor, ClientAuth, KeyWithChain, StoreOptions, TlsServerOptions, TrustStore};
-
-use crate::config::protocols::{Endpoint, ListenerKind};
-use crate::config::tls::TlsConfig;
 
 /// The inode, length and ctime (seconds, nanoseconds) of each file, to detect changes. `None` for a
 /// missing file. Symbolic links are followed, because Kubernetes renews a secret by swapping one.
@@ -43,17 +41,6 @@ pub(super) struct CertificateSource {
     pub(super) trust: Option<TrustStore>,
     /// The error of the last load. The previous certificate stays in use.
     pub(super) load_error: Option<corelog_tls::Error>,
-}
-
-impl Endpoint {
-    /// Returns the listener's name for the log, the metrics and the audit log. An unnamed listener
-    /// is not called PLAINTEXT there.
-    pub(super) fn label(&self) -> String {
-        match self.kind {
-            ListenerKind::Kafka => self.protocol.label(&self.name).to_owned(),
-            ListenerKind::Native | ListenerKind::Http => self.name.to_lowercase(),
-        }
-    }
 }
 
 impl CertificateSource {

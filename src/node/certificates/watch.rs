@@ -6,18 +6,16 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use corelog_base::TimestampMs;
+use corelog_config::{NATIVE_LISTENER_NAME, NodeSettings, TlsListeners};
+use corelog_data_dir::blocking::run_blocking;
 use corelog_metrics::process_wide::{CERTIFICATE_EXPIRY, CERTIFICATE_LIFETIME};
 use corelog_metrics::{Finding, FindingKind, FindingSubject};
+use corelog_node_error::Error;
 use corelog_tls::{CertificateInfo, format_date, now};
 
 use super::expiry::{expiry_warning, without_renewed};
 use super::source::CertificateSource;
-use crate::config::NodeSettings;
-use crate::config::protocols::NATIVE_LISTENER_NAME;
-use crate::config::tls::TlsListeners;
 use crate::cores::findings::FindingReporter;
-use crate::data_dir::blocking::run_blocking;
-use crate::error::Error;
 
 /// The health warning that a certificate expires soon, or has expired.
 const CERTIFICATE_EXPIRES: FindingKind = FindingKind::warning("certificate_expires");

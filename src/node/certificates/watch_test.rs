@@ -3,13 +3,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use corelog_base::TimestampMs;
+use corelog_config::NodeSettings;
 use corelog_tls::authority::{CertificateAuthority, SecurityDir};
 use corelog_tls::now;
 use corelog_tls::testing::TestAuthority;
 
 use super::CertificateWatcher;
 use super::expiry::expiry_warning;
-use crate::config::NodeSettings;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 

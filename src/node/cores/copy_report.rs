@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use corelog_broker::{Broker, Error as BrokerError};
 use corelog_cluster::{CopyCause, ErrorKind, MetadataImage, PolicyRequest};
-
-use crate::error::{Context, Error};
+use corelog_node_error::{Context, Error};
 
 /// How long one change of the metadata may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -8,19 +8,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use corelog_base::RaftMember;
 use corelog_broker::OpenedBroker;
 use corelog_cluster::{ClusterId, NodeRegistration, StaticBrokerConfig};
+use corelog_config::TlsListeners;
+use corelog_enrolment::SecurityTasks;
 use corelog_front::kafka::KafkaListenerConfig;
 use corelog_front::native::NativeAddress;
+use corelog_membership::metadata_link::MetadataLinkCoreEnd;
+use corelog_membership::monitor::MonitorContext;
+use corelog_membership::split_brain::SplitBrainGuard;
+use corelog_membership::staleness::DataDirStaleness;
+use corelog_membership::transport::PeerTransportConfig;
 use corelog_peers::AgeQuorum;
 
-use crate::config::tls::TlsListeners;
 use crate::cores::findings::FindingReporter;
 use crate::logins::{AclEnforcement, LoginConfig};
-use crate::membership::metadata_link::MetadataLinkCoreEnd;
-use crate::membership::monitor::MonitorContext;
-use crate::membership::split_brain::SplitBrainGuard;
-use crate::membership::staleness::DataDirStaleness;
-use crate::membership::transport::PeerTransportConfig;
-use crate::security::start::SecurityTasks;
 
 /// Everything that the cores need to start: the node's identity, its cluster, its listeners and the
 /// handles that they share with the housekeeping thread.
@@ -44,7 +44,7 @@ pub(crate) struct NodePlan {
     pub(crate) metadata_link: MetadataLinkCoreEnd,
     /// The security tasks that core 0 runs. `None` if the node has no certificate or no peer port.
     pub(crate) security: Option<SecurityTasks>,
-    /// Stops writes while a rival cluster exists. See [`crate::membership::split_brain`].
+    /// Stops writes while a rival cluster exists. See [`corelog_membership::split_brain`].
     pub(crate) split_brain: SplitBrainGuard,
     pub(crate) findings: FindingReporter,
     /// The Kafka broker configurations from this node's settings.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use corelog_broker::{Broker, Error as BrokerError, admin_requests};
 use corelog_cluster::MetadataImage;
+use corelog_membership::raising::older_node_error;
+use corelog_node_error::{Context, Error};
 use futures_lite::future::or;
 
 use crate::cores::plan::NodePlan;
-use crate::error::{Context, Error};
-use crate::membership::raising::older_node_error;
 
 /// How long one attempt to register this node may take.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);

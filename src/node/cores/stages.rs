@@ -13,23 +13,23 @@ use std::time::Duration;
 use corelog_admin::KAFKA_APIS;
 use corelog_base::CoreId;
 use corelog_broker::{Broker, BrokerSetup, MeshEndpoint, NoPeers, OpenedBroker};
+use corelog_config::{ListenerKind, NATIVE_LISTENER_NAME};
 use corelog_front::{
     ClientListener, ListenerBudget, ListenerCounters, ListenerMeshEnd, kafka, native,
 };
+use corelog_host::machine::CoreStartHook;
 use corelog_log::{JournalId, RecoveryScan, ScanShare};
+use corelog_membership::metadata_link::spawn_metadata_link_tasks;
+use corelog_membership::staleness::check_staleness;
+use corelog_membership::transport::PeerTransport;
+use corelog_metrics_collector::{SampleSender, spawn_samplers};
+use corelog_node_error::{Context, Error};
 use corelog_rt::{Runtime, Shared, join_all};
 use corelog_tier::BucketConnector;
 
-use crate::config::protocols::{ListenerKind, NATIVE_LISTENER_NAME};
 use crate::cores::copy_report::{report_copy, spawn_witness};
 use crate::cores::plan::NodePlan;
 use crate::cores::registration::{is_removed_from_metadata, register_node, wait_until_ready};
-use crate::error::{Context, Error};
-use crate::host::machine::CoreStartHook;
-use crate::membership::metadata_link::spawn_metadata_link_tasks;
-use crate::membership::staleness::check_staleness;
-use crate::membership::transport::PeerTransport;
-use crate::metrics::{SampleSender, spawn_samplers};
 
 /// How long core 0 waits for the membership monitor to stop a node that was removed during startup.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(30);

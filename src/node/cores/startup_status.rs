@@ -8,12 +8,12 @@ use std::time::Duration;
 use corelog_admin::KAFKA_APIS;
 use corelog_admin::http::HttpState;
 use corelog_cluster::NodeRegistration;
+use corelog_config::{ListenerKind, NATIVE_LISTENER_NAME};
 use corelog_front::{kafka, native};
 use corelog_rt::{BoxFuture, Runtime, join_all};
 use futures_lite::future::zip;
 use tokio::sync::watch;
 
-use crate::config::protocols::{ListenerKind, NATIVE_LISTENER_NAME};
 use crate::cores::plan::NodePlan;
 
 /// How often the message of `/ready` is updated.

@@ -5,7 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use corelog_base::{CoreId, GroupId};
+use corelog_data_dir::identity::{RESTORE_HINT, read_member};
+use corelog_data_dir::original::OriginalMarks;
+use corelog_data_dir::placement::{JournalPlacement, list_journals};
+use corelog_data_dir::power_loss::PowerLossMarker;
+use corelog_host::machine::Machine;
 use corelog_log::{JournalId, RecoveryScan};
+use corelog_membership::reclamation;
+use corelog_membership::responder::QUIET_PERIOD;
+use corelog_metrics_collector::MetricsSample;
+use corelog_node_error::{Context, Error};
 use corelog_rt::Runtime;
 
 use crate::cores::plan::NodePlan;
@@ -13,16 +22,7 @@ use crate::cores::stages::{
     CoreCommand, CoreReport, CoreStats, DirectoryOrigin, RecoveryState, ShutdownStep,
     SupervisorChannels,
 };
-use crate::data_dir::identity::{RESTORE_HINT, read_member};
-use crate::data_dir::original::OriginalMarks;
-use crate::data_dir::placement::{JournalPlacement, list_journals};
-use crate::data_dir::power_loss::PowerLossMarker;
 use crate::disk_space;
-use crate::error::{Context, Error};
-use crate::host::machine::Machine;
-use crate::membership::reclamation;
-use crate::membership::responder::QUIET_PERIOD;
-use crate::metrics::MetricsSample;
 
 /// The capacity per core of the command and report channels. A core has one of each in flight, plus
 /// its statistics once per second.

@@ -3,11 +3,11 @@
 //! puts that in force.
 
 use corelog_broker::Broker;
+use corelog_enrolment::load_authority;
+use corelog_node_error::Error;
 use corelog_tls::authority::{ADMIN, SecurityDir};
 
 use super::first_admin::{CREATE_RETRY_DELAY, CREATE_TIMEOUT, FirstAdmin};
-use crate::error::Error;
-use crate::security::load_authority;
 
 /// This node's certificate authority, and the administrator's password that belongs to it.
 #[derive(Clone)]

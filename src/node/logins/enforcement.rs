@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use corelog_broker::Broker;
 use corelog_cluster::{AclScope, MetadataImage, NodeAclMode};
+use corelog_config::NodeSettings;
 use corelog_front::AccessControl;
+use corelog_node_error::Error;
 
 use super::setup::LoginConfig;
-use crate::config::NodeSettings;
-use crate::error::Error;
 
 /// How often this node's ACL enforcement is compared with the metadata.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,9 +14,8 @@ use corelog_cluster::{
     UserCredential,
 };
 use corelog_front::login::derive_stored_credentials;
+use corelog_node_error::{Context, Error};
 use corelog_tls::authority::ADMIN;
-
-use crate::error::{Context, Error};
 
 /// How long one attempt to create the administrator may take.
 pub(super) const CREATE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_auth::{KeySet, TokenVerifier};
+use corelog_config::OAuthSettings;
+use corelog_node_error::{Context, Error};
 use corelog_tls::rustls::ClientConfig;
 use corelog_tls::{Connector, StoreOptions, TlsClientOptions};
 use tokio::time::{sleep, timeout};
-
-use crate::config::sasl::OAuthSettings;
-use crate::error::{Context, Error};
 
 /// The pause after each fetch of the key set, including a failed one. It protects the provider,
 /// because anybody can trigger a fetch by sending a token with an unknown key.

@@ -8,16 +8,15 @@ use corelog_admin::http::HttpState;
 use corelog_auth::CredentialVerifiers;
 use corelog_broker::Broker;
 use corelog_cluster::MetadataImage;
+use corelog_config::{ListenerKind, NodeSettings};
 use corelog_front::SaslOptions;
 use corelog_front::audit::AuditLog;
 use corelog_front::login::HttpAuthenticator;
+use corelog_node_error::Error;
 
 use super::admin_authority::AdminAuthority;
 use super::first_admin::FirstAdmin;
 use super::key_sets::JwksSource;
-use crate::config::NodeSettings;
-use crate::config::protocols::ListenerKind;
-use crate::error::Error;
 
 /// How long a node waits before it warns that nobody can log in. Another node may create the first
 /// administrator meanwhile.

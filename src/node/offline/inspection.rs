@@ -3,11 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use corelog_data_dir::identity;
+use corelog_data_dir::placement::{self, JournalPlacement};
 use corelog_log::JournalId;
 use corelog_rt::Runtime;
-
-use crate::data_dir::identity;
-use crate::data_dir::placement::{self, JournalPlacement};
 
 /// A problem with one of the node's own files that prevents it from starting.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,8 +52,9 @@ pub(crate) async fn inspect_node_files(rt: &Runtime, dir: &Path) -> io::Result<V
 mod tests {
     use std::fs;
 
+    use corelog_data_dir::identity::{DataDirState, load_data_dir_state};
+
     use super::*;
-    use crate::data_dir::identity::{DataDirState, load_data_dir_state};
 
     async fn check(rt: &Runtime, change: impl Fn(&Path), expected: &[&str]) {
         let dir = tempfile::tempdir().unwrap();

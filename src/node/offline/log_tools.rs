@@ -8,17 +8,17 @@ use std::sync::mpsc;
 
 use corelog_base::{CoreId, NodeId, RecoveryConsent};
 use corelog_cluster::ClusterId;
+use corelog_data_dir::identity::{load_membership, lock_data_dir};
+use corelog_data_dir::member;
+use corelog_enrolment::operator_tls;
 use corelog_log::{SalvagedLog, VerifyFinding};
+use corelog_membership::reclamation;
+use corelog_node_error::{Context, Error};
 use corelog_peers::{ClusterSecret, PeerCredentials};
 use corelog_rt::{CorePlan, Runtime, RuntimeOptions, choose_runtime};
 
-use crate::data_dir::identity::{load_membership, lock_data_dir};
-use crate::data_dir::member;
-use crate::error::{Context, Error};
-use crate::membership::reclamation;
 use crate::offline::inspection::inspect_node_files;
 use crate::offline::recovery::{self, RecoveryReport};
-use crate::security::operator_tls;
 
 /// Checks the node's own files and every journal, map and segment, and returns the problems.
 /// Changes nothing.
@@ -107,9 +107,11 @@ pub fn reclaim(dir: &Path) -> Result<(NodeId, ClusterId), Error> {
 /// Marks a rival cluster as given up, so that it no longer makes the node refuse writes.
 ///
 /// # Errors
-/// If [`crate::dismiss`] fails.
+/// If [`corelog_membership::split_brain::dismiss`] fails.
 pub fn dismiss(dir: &Path, cluster: String) -> Result<(), Error> {
-    block_on_core(dir, async move |rt, dir| crate::dismiss(rt, dir, &cluster).await)
+    block_on_core(dir, async move |rt, dir| {
+        corelog_membership::split_brain::dismiss(rt, dir, &cluster).await
+    })
 }
 
 /// Checks that this process runs as the owner of `member.json`. The node could not read files that

@@ -3,7 +3,7 @@
 //!
 //! The new cluster has another id. So if the lost nodes do return, they can't join it by mistake,
 //! and neither side can harm the other. Their data directories may hold records that this one
-//! lacks, and they report that: see [`crate::membership::secession`].
+//! lacks, and they report that: see [`corelog_membership::secession`].
 //!
 //! Before the first change, `member.json` records that a recovery is in progress, and the node
 //! refuses to start. Each step can be repeated. The last one writes `node.json` and `member.json`
@@ -14,16 +14,15 @@ use std::path::Path;
 use corelog_base::{BucketLocation, NodeId, RecoveryConsent};
 use corelog_broker::{RecoverableNode, RecoverablePartition};
 use corelog_cluster::{ClusterId, FEATURE_LEVEL_MIN, core_of};
+use corelog_data_dir::identity::{NodeIdentity, load_membership, save_recovered_membership};
+use corelog_data_dir::member::{ClusterMember, LocalMember};
+use corelog_data_dir::placement::JournalPlacement;
 use corelog_log::{LogOptions, scan};
+use corelog_membership::query::{QueryError, query_peer};
+use corelog_membership::split_brain::new_recovered_cluster_id;
+use corelog_node_error::{Context, Error};
 use corelog_peers::{Introduction, PeerCredentials};
 use corelog_rt::{BoxFuture, Runtime};
-
-use crate::data_dir::identity::{NodeIdentity, load_membership, save_recovered_membership};
-use crate::data_dir::member::{ClusterMember, LocalMember};
-use crate::data_dir::placement::JournalPlacement;
-use crate::error::{Context, Error};
-use crate::membership::query::{QueryError, query_peer};
-use crate::membership::split_brain::new_recovered_cluster_id;
 
 /// The free space that each core's log needs for a recovery, in addition to the records that are
 /// not in segments yet.
@@ -381,10 +380,11 @@ async fn force_single_member(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::membership::secession::seceded_to;
+    use corelog_membership::secession::seceded_to;
     use corelog_peers::{ClusterView, MemberInfo};
     use tokio::net::TcpListener;
+
+    use super::*;
 
     /// Returns a cluster of `nodes` members, of which the first `voters` vote. Node 1 is the local
     /// node.
@@ -405,7 +405,7 @@ mod tests {
     }
 
     fn member(view: &ClusterView) -> LocalMember {
-        let mut member = LocalMember::new().with_members(view);
+        let mut member = LocalMember::for_test().with_members(view);
         member.incarnation = 101;
         member
     }

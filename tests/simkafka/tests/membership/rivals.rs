@@ -43,7 +43,8 @@ fn dismiss(node: &Node, cluster: &str) -> Result<(), String> {
     let rt = node.host.runtime(CoreId(0));
     let cluster = cluster.trim_matches('"').to_owned();
     let running = run_on_core(&rt.clone(), async move {
-        let dismissed = corelog_node::dismiss(&rt, DATA_DIR.as_ref(), &cluster).await;
+        let dismissed =
+            corelog_membership::split_brain::dismiss(&rt, DATA_DIR.as_ref(), &cluster).await;
         dismissed.map_err(|error| error.to_string())
     });
     node.wait_for(running).unwrap().unwrap()

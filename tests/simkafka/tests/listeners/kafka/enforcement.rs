@@ -1,7 +1,7 @@
 //! Nodes whose own settings differ in whether they enforce ACLs.
 
 use corelog_cluster::{FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN};
-use corelog_node::planted;
+use corelog_membership::planted;
 use corelog_wire::kafka::{DescribeClientQuotasResponse, ErrorCode, UpdateFeaturesResponse};
 
 use super::rights_cases::{of, one};
