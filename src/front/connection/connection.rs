@@ -27,7 +27,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::deadlines::ConnectionDeadlines;
 use super::deferred::DeferredRequests;
-use super::frame_reader::{FrameReadError, FrameReader};
+use super::frame_reader::FrameReadError;
 use super::listener::ListenerCounters;
 use super::mover::{ConnectionMover, MoveOutcome, PlannedMove};
 use super::options::{CLOSE_NOTIFY_TIMEOUT, DISCONNECT_TIMEOUT, DRAIN_TIMEOUT, SEND_BYTES_MAX};
@@ -35,6 +35,7 @@ use super::permit::ConnectionPermit;
 use super::pipeline::{CloseReason, RequestPipeline, WriteItem};
 use super::push_sender::PushSender;
 use super::quota_wait::QuotaWait;
+use super::request_reader::RequestReader;
 use super::request_timer::RequestTimer;
 use super::service::{
     OutOfBandReply, Reply, RequestEffect, RequestFrame, RequestOrdering, RequestService,
@@ -81,7 +82,7 @@ impl ServerConnection {
     /// another core.
     pub(super) async fn serve(
         self,
-        mut frames: FrameReader<MaybeTls<TcpStream>>,
+        mut reader: RequestReader<MaybeTls<TcpStream>>,
         mut stage: ReadStage,
     ) {
         self.session.disconnect().watch(self.stream.split_layers().0);
@@ -93,7 +94,7 @@ impl ServerConnection {
 
         loop {
             let reads = async {
-                let planned = self.read_loop(&mut frames, stage).await;
+                let planned = self.read_loop(&mut reader, stage).await;
                 if planned.is_none() {
                     self.pipeline.stop_reading();
                     self.abandon_overdue_requests().await;
@@ -110,7 +111,7 @@ impl ServerConnection {
             };
 
             // No request is in flight, so the loops can pause.
-            match Box::pin(planned.execute(&self, &frames)).await {
+            match Box::pin(planned.execute(&self, &reader.frames)).await {
                 MoveOutcome::Moved => return,
                 MoveOutcome::Stayed => stage = ReadStage::Placed,
             }
@@ -146,7 +147,7 @@ impl ServerConnection {
     /// the connection. Returns early with a plan if the connection should move to another core.
     async fn read_loop(
         &self,
-        frames: &mut FrameReader<MaybeTls<TcpStream>>,
+        reader: &mut RequestReader<MaybeTls<TcpStream>>,
         stage: ReadStage,
     ) -> Option<Box<PlannedMove>> {
         let expelled = async {
@@ -155,7 +156,7 @@ impl ServerConnection {
             None
         };
         let read = async {
-            let planned = self.read_frames(frames, stage).await;
+            let planned = self.read_frames(reader, stage).await;
             if let Err(reason) = &planned {
                 self.log_read_error(reason);
                 self.record_disconnect();
@@ -202,26 +203,26 @@ impl ServerConnection {
     /// Returns the plan to move the connection, or the reason why reading stopped.
     async fn read_frames(
         &self,
-        frames: &mut FrameReader<MaybeTls<TcpStream>>,
+        reader: &mut RequestReader<MaybeTls<TcpStream>>,
         stage: ReadStage,
     ) -> Result<Box<PlannedMove>, FrameReadError> {
         let mut mover = None;
         if let ReadStage::Accepted(listener_mover) = stage {
-            self.read_login(frames).await?;
+            self.read_login(reader).await?;
             mover = listener_mover;
         }
 
         loop {
             self.pipeline.wait_for_read_capacity().await;
             if mover.is_some()
-                && frames.is_produce_or_fetch_next().await?
+                && reader.frames.is_produce_or_fetch_next().await?
                 && let Some(mover) = mover.take()
                 && let Some(planned) = Box::pin(mover.plan(self)).await
             {
                 return Ok(Box::new(planned));
             }
 
-            let mut frame = frames.read_frame(self.quota_wait()).await?;
+            let mut frame = reader.read_frame(self.quota_wait()).await?;
             self.timer.on_request_read(&mut frame);
             let bytes = frame.bytes.len() as u64;
             self.counters.with(|counters| counters.count_request(bytes));
@@ -245,10 +246,10 @@ impl ServerConnection {
     /// client's principal.
     async fn read_login(
         &self,
-        frames: &mut FrameReader<MaybeTls<TcpStream>>,
+        reader: &mut RequestReader<MaybeTls<TcpStream>>,
     ) -> Result<(), FrameReadError> {
         while let Some(framing) = self.service.login_framing().await {
-            let frame = frames.read_login_frame(framing).await?;
+            let frame = reader.read_login_frame(framing).await?;
             self.counters.with(|counters| counters.count_request(frame.bytes.len() as u64));
             self.pipeline.enqueue(frame);
             // The outcome of this request decides how the next frame is read.

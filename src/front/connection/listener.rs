@@ -21,6 +21,7 @@ use super::mover::{ConnectionMover, ConnectionSnapshot, MoveOutcome};
 use super::options::{ACCEPT_BACKOFF_MAX, ACCEPT_BACKOFF_MIN, ListenerOptions, SWEEP_INTERVAL};
 use super::permit::ConnectionPermit;
 use super::pipeline::{CloseReason, RequestPipeline};
+use super::request_reader::RequestReader;
 use super::request_timer::RequestTimer;
 use super::service::{RequestService, ServiceSnapshot};
 use super::session::ClientSession;
@@ -287,10 +288,10 @@ impl ListenerState {
             }
 
             if let Some(stream) = inner.handshake(stream, &pipeline, &session).await {
-                let frames = inner.frame_reader(&stream, &pipeline, &session);
+                let reader = inner.request_reader(&stream, &pipeline, &session);
                 let service = (inner.service_factory)(session.clone(), &ServiceSnapshot::default());
                 let connection = inner.connection(stream, pipeline, session, permit, service);
-                connection.serve(frames, stage).await;
+                connection.serve(reader, stage).await;
             }
             inner.unregister(id, gate_guard);
         });
@@ -324,13 +325,13 @@ impl ListenerState {
         pipeline.mute(snapshot.muted_until);
 
         let stream = snapshot.layer.into_stream(socket);
-        let mut frames = self.frame_reader(&stream, &pipeline, &session);
-        frames.restore_unread(&snapshot.unread);
+        let mut reader = self.request_reader(&stream, &pipeline, &session);
+        reader.frames.restore_unread(&snapshot.unread);
         let service = (self.service_factory)(session.clone(), &snapshot.service);
         let connection = self.connection(stream, pipeline, session, permit, service);
 
         self.rt.clone().spawn(async move {
-            connection.serve(frames, ReadStage::Placed).await;
+            connection.serve(reader, ReadStage::Placed).await;
             self.unregister(id, gate_guard);
         });
         MoveOutcome::Moved
@@ -396,20 +397,16 @@ impl ListenerState {
     }
 
     /// Creates the reader of a connection's requests.
-    fn frame_reader(
+    fn request_reader(
         &self,
         stream: &MaybeTls<TcpStream>,
         pipeline: &RequestPipeline,
         session: &ClientSession,
-    ) -> FrameReader<MaybeTls<TcpStream>> {
-        FrameReader::new(
-            stream.clone(),
-            pipeline.clone(),
-            session.clone(),
-            self.budget.pools.frames.memory.total(),
-            self.framing,
-            self.options.request_bytes_max,
-        )
+    ) -> RequestReader<MaybeTls<TcpStream>> {
+        let bytes_max = self.options.request_bytes_max;
+        let frames = FrameReader::new(stream.clone(), pipeline.clone(), self.framing, bytes_max);
+        let pool_bytes = self.budget.pools.frames.memory.total();
+        RequestReader::new(frames, pipeline.clone(), session.clone(), pool_bytes)
     }
 
     /// Assembles an admitted connection, ready to be served.

@@ -26,6 +26,7 @@ mod permit;
 mod pipeline;
 mod push_sender;
 mod quota_wait;
+mod request_reader;
 mod request_timer;
 mod response_memory;
 mod sampler;

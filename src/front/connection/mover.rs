@@ -110,9 +110,7 @@ impl ConnectionMover {
             pipeline.ended().await;
         };
         let answered = or(pipeline.wait_until_flushed(), ended);
-        pipeline.set_frame_suspended(true);
-        let _ = timeout(&connection.rt, MOVE_WAIT_MAX, answered).await;
-        pipeline.set_frame_suspended(false);
+        let _ = pipeline.wait_for_node(timeout(&connection.rt, MOVE_WAIT_MAX, answered)).await;
 
         let service = if pipeline.is_idle() { connection.service.snapshot() } else { None };
         let Some(service) = service else {
@@ -149,10 +147,8 @@ impl PlannedMove {
         let mover = self.mover.clone();
         let pipeline = &connection.pipeline;
         pipeline.reset_idle_timer();
-        pipeline.set_frame_suspended(true);
-        let _turn = mover.turns.take(1).await;
-        let outcome = self.offer(connection, frames).await;
-        pipeline.set_frame_suspended(false);
+        let _turn = pipeline.wait_for_node(mover.turns.take(1)).await;
+        let outcome = pipeline.wait_for_node(self.offer(connection, frames)).await;
 
         if outcome == MoveOutcome::Stayed {
             mover.keep(connection);

@@ -166,10 +166,15 @@ impl RequestPipeline {
         self.0.with(|state| visit(&mut state.deadlines))
     }
 
-    /// Suspends or resumes the current frame's deadline. It is suspended while the frame waits for
-    /// memory or for its quota.
-    pub(crate) fn set_frame_suspended(&self, is_suspended: bool) {
-        self.with_deadlines(|deadlines| deadlines.set_frame_suspended(is_suspended));
+    /// Awaits something that is not the client's fault, such as memory or a quota. The current
+    /// frame's deadline is suspended meanwhile.
+    ///
+    /// If the future is dropped, the deadline stays suspended: the node reads no more of the frame.
+    pub(super) async fn wait_for_node<O>(&self, wait: impl Future<Output = O>) -> O {
+        self.with_deadlines(|deadlines| deadlines.set_frame_suspended(true));
+        let output = wait.await;
+        self.with_deadlines(|deadlines| deadlines.set_frame_suspended(false));
+        output
     }
 
     /// Resets the idle timer, so that a connection that waits for a quota is not closed as idle.
