@@ -62,7 +62,7 @@ faults *ARGUMENTS: _release
 [doc("Run each fault for a few rounds; some need root")]
 [group("faults")]
 test-faults *ARGUMENTS:
-    cargo test --no-run --test cli
+    cargo test --workspace --no-run --test cli
     cargo test --workspace --test faults -- --ignored {{ARGUMENTS}}
 
 [doc("Run the tests that need an idle machine")]
@@ -73,7 +73,7 @@ test-timed *ARGUMENTS:
 [doc("Test limits of memory, NUMA nodes, and that no core sleeps; needs root")]
 [group("faults")]
 test-host:
-    cargo test --no-run --test cli
+    cargo test --workspace --no-run --test cli
     BINARY=target/debug/corelog python3 -B -m unittest discover -s tests/host -p '*_test.py'
 
 # One of them: just guests numa
@@ -85,7 +85,7 @@ guests *GUESTS:
 [doc("Check that the fault harness finds planted bugs")]
 [group("faults")]
 faults-planted:
-    cargo test --no-run --test cli
+    cargo test --workspace --no-run --test cli
     BINARY=target/debug/corelog cargo run -p corelog-faults -- planted
 
 [doc("Kill a broker under kcat's load")]

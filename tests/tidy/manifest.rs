@@ -399,7 +399,7 @@ fn every_dependency_is_used() {
     let mut findings = Vec::new();
     // The crate `features` exists only for its manifest, so no code uses its dependencies.
     for manifest in read_manifests().iter().filter(|m| m.crate_name != "features") {
-        for dependency in manifest.dependencies.iter().filter(|d| d.name != "corelog-features") {
+        for dependency in &manifest.dependencies {
             let name = dependency.name.replace('-', "_");
             let uses_dependency = |source: &SourceFile| {
                 let is_in_crate = match manifest.crate_name.as_str() {
@@ -421,10 +421,10 @@ fn every_dependency_is_used() {
     assert_no_findings("every dependency is used", findings);
 }
 
-/// With different features, `cargo test -p` would compile again what `cargo test --workspace` has
+/// With different features, the gate's `cargo test -p` would compile again what `--workspace` has
 /// built.
 #[test]
-fn all_test_builds_have_the_same_features() {
+fn all_builds_of_the_gate_have_the_same_features() {
     let mut findings = Vec::new();
     let manifests = read_manifests();
     let features = manifests.iter().find(|m| m.crate_name == "features").unwrap();
@@ -432,10 +432,9 @@ fn all_test_builds_have_the_same_features() {
         |manifest: &Manifest, name: &str| manifest.dependencies.iter().any(|d| d.name == name);
 
     for manifest in manifests.iter().filter(|m| m.crate_name != "features") {
-        let is_covered =
-            ["corelog-features", "corelog-faults"].iter().any(|name| depends_on(manifest, name));
-        if !is_covered && !manifest.dependencies.is_empty() {
-            findings.push(Finding::new(&manifest.path, 0, "its tests need corelog-features"));
+        if depends_on(manifest, "corelog-features") {
+            let message = "with corelog-features, its tests build every dependency";
+            findings.push(Finding::new(&manifest.path, 0, message));
         }
 
         for dependency in &manifest.dependencies {
