@@ -4,7 +4,7 @@
 //! Every source yields pairs of a name and a value. All errors are collected and reported together,
 //! so that an operator doesn't have to start the node once per invalid line.
 //!
-//! Start reading at `sources.rs`. `settings/keys.rs` lists the settings. Nothing here starts any
+//! Start reading at `sources.rs`. `keys.rs` lists the settings. Nothing here starts any
 //! part of a node.
 
 // `println!` and `eprintln!` panic on a closed pipe, and a panic ends the process.

@@ -3,6 +3,7 @@
 //!
 //! An unknown key is rejected, and the error suggests the most similar one.
 
+#[path = "keys.rs"]
 mod keys;
 
 use std::collections::{BTreeMap, BTreeSet};
