@@ -24,8 +24,8 @@ pub(crate) struct ConfigArgs {
 #[derive(Subcommand)]
 enum ConfigCommand {
     /// Check whether a broker would start on this machine with a file, and list the settings that
-    /// have no effect. Reads the environment and flags too, as serve does. Run it before an upgrade:
-    /// it names the files and passwords that need a change.
+    /// have no effect. Reads the environment and flags too, as serve does. Run it before an
+    /// upgrade: it names the files and passwords that need a change.
     Check(CheckArgs),
     /// List every setting with its value and where that comes from.
     Explain(ExplainArgs),

@@ -116,8 +116,8 @@ pub fn operator_tls(data: &Path, stage: PeerTlsStage) -> Result<Option<MutualTls
     Ok(Some(mutual_tls(&keys, &identity, stage)))
 }
 
-/// Returns the credentials with which a starting member queries its peers before it writes anything.
-/// The stored certificate may have expired, so they have one that exists only in memory.
+/// Returns the credentials with which a starting member queries its peers before it writes
+/// anything. The stored certificate may have expired, so they have one that exists only in memory.
 ///
 /// # Errors
 /// If the authority can't be read.

@@ -59,7 +59,7 @@ enum StartupCredentials {
 pub struct MemberSecurity {
     handler: Arc<SecurityHandler>,
     /// Whether this start has formed a new cluster, in which no token is recorded yet.
-    is_founder: bool,
+    has_formed_cluster: bool,
 }
 
 /// The workers that core 0 runs to give the security handler access to the metadata.
@@ -274,7 +274,7 @@ impl JoiningSecurity {
         }
 
         let has_joined = member.is_replacement || !member.learners.is_empty();
-        Ok(MemberSecurity { handler, is_founder: !self.was_member && !has_joined })
+        Ok(MemberSecurity { handler, has_formed_cluster: !self.was_member && !has_joined })
     }
 }
 
@@ -293,7 +293,7 @@ impl MemberSecurity {
         let cluster = ClusterContext {
             local_node: identity.node,
             stored_feature_level: member.feature_level,
-            catching_up_since: (!self.is_founder).then(Instant::now),
+            catching_up_since: (!self.has_formed_cluster).then(Instant::now),
             member_list: member_list.clone(),
             directories: directories.clone(),
             access: listener_options.access.clone(),

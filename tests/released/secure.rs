@@ -154,9 +154,9 @@ impl Clients<'_> {
         NodeClient::connect_as(port(node), client_id, security(self.settings(login))).await
     }
 
-    /// Returns a task that requests a topic from a node again and again: as an anonymous client with
-    /// and without TLS, and as a user whom the ACLs deny it. None may ever get it. The task ends
-    /// when the node has started and denied that user [`DENIALS_MIN`] times.
+    /// Returns a task that requests a topic from a node again and again: as an anonymous client
+    /// with and without TLS, and as a user whom the ACLs deny it. None may ever get it. The task
+    /// ends when the node has started and denied that user [`DENIALS_MIN`] times.
     fn probe_until_denied(&self, node: u16) -> impl Future<Output = ()> + use<> {
         let denied = self.settings(self.logins("nobody")[0]);
         let anonymous = [("security.protocol", "SSL".to_owned()), denied[1].clone()];

@@ -228,8 +228,8 @@ impl Controller {
     /// Starts planning from the committed image, once this leader has committed an entry of its own
     /// term. Returns the update that reports the metadata as current.
     ///
-    /// If the feature level needs a raise, that is the first proposal, so no change is planned below
-    /// it. The update then follows its commit.
+    /// If the feature level needs a raise, that is the first proposal, so no change is planned
+    /// below it. The update then follows its commit.
     pub(crate) fn handle_leader_ready(
         &mut self,
         committed: &MetadataImage,
