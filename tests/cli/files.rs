@@ -106,6 +106,7 @@ fn the_first_reports_record_the_value_that_keeps_more() {
         node.join_with(&join, &["-s", setting]);
     }
     nodes.iter().for_each(Node::is_ready);
+    until_success(&nodes[0].kafka(), &["topic", "create", "orders"]);
 
     check_warned(&nodes[0], &[1]);
     check_retention(&nodes[0], "-1");

@@ -273,9 +273,12 @@ fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
 
     let file = source.path("mirror.java").display().to_string();
     let _mirror = start_mirror(&file, &destination);
-    until_success(&destination.address, &with_source("promote t --no-fence --dry-run", &file));
+    until_success(
+        &destination.address,
+        &with_source("promote t --no-fence --dry-run --accept permissions", &file),
+    );
 
-    let promote = with_source("promote t --reverse", &file);
+    let promote = with_source("promote t --reverse --accept permissions", &file);
     for (missing, acl) in [
         ("Alter on the cluster", "alter --cluster"),
         ("Write on the topic", "write --topic t"),

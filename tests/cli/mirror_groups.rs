@@ -379,7 +379,7 @@ fn a_forbidden_group_blocks_only_if_it_is_known_to_read_the_topics() {
     let said = switch(&destination, "promote orders", 1);
     assert!(said.contains("'ours': it can't be read") && !said.contains("'foreign'"), "{said}");
 
-    let said = switch(&destination, "promote orders --accept groups", 0);
+    let said = switch(&destination, "promote orders --accept groups,permissions", 0);
     for group in ["ours", "foreign"] {
         assert!(said.contains(&format!("'{group}': it can't be read")), "{said}");
     }

@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use corelog_base::{
     CoreId, GroupId, HardState, LeaderEpoch, LogIndex, LogStart, NodeId, Offset, ProducerEpoch,
-    ProducerId, RaftMember, Term, TimestampMs,
+    ProducerId, RaftMember, Term, TimestampMs, TopicId,
 };
 use corelog_cluster::{MetadataImage, MetadataRecord, NodeRegistration, SUPPORTED_FEATURE_LEVELS};
 use corelog_consensus::{
     Consensus, ConsensusInput, GroupSpec, LogSnapshot, RestoredRaftState, StateLoss,
 };
-use corelog_coordinator::transactions::{PendingMarkers, TxnPartitionSet, TxnProtocol};
+use corelog_coordinator::transactions::{
+    AddPartitionsParams, PendingMarkers, TxnPartitionSet, TxnProtocol, TxnRequest,
+};
 use corelog_coordinator::{
-    CoordinatorKind, CoordinatorRequest, Error as CoordinatorError, groups, shares,
+    CoordinatorKind, CoordinatorRequest, Error as CoordinatorError, ProducerIdAndEpoch, groups,
+    shares,
 };
 use corelog_partition::{ProducerStates, TransactionVerification};
 use corelog_record::{BatchBuilder, BatchHeader, Codec};
@@ -119,10 +122,7 @@ fn a_node_that_stops_takes_no_partition_for_deleted() {
     check(3, |bench| async move {
         let mark = PendingMarkers {
             transactional_id: "id".into(),
-            producer: corelog_coordinator::ProducerIdAndEpoch {
-                id: ProducerId(5),
-                epoch: ProducerEpoch(0),
-            },
+            producer: ProducerIdAndEpoch { id: ProducerId(5), epoch: ProducerEpoch(0) },
             protocol: TxnProtocol::Classic,
             committed: true,
             partitions: TxnPartitionSet::from([("unheard-of".into(), BTreeSet::from([0]))]),
@@ -254,7 +254,30 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
 /// s.
 #[test]
 fn a_lost_read_of_a_share_groups_position_fails_early() {
-    check(3, |bench| async move {
+    check_lost_request_fails_early(|topic| {
+        CoordinatorRequest::Share(shares::ShareStateRequest::NextOffset(shares::NextOffsetParams {
+            key: shares::SharePartitionKey { group: "g".into(), topic, partition: 0 },
+            log_start: Offset(0),
+        }))
+    });
+}
+
+/// The produced batch holds up its connection meanwhile, and with it a stop of the node.
+#[test]
+fn a_lost_addition_of_a_partition_to_a_transaction_fails_early() {
+    check_lost_request_fails_early(|_| {
+        CoordinatorRequest::Transaction(TxnRequest::AddPartitions(AddPartitionsParams {
+            transactional_id: "payer".into(),
+            producer: ProducerIdAndEpoch { id: ProducerId(1), epoch: ProducerEpoch(0) },
+            protocol: TxnProtocol::EpochPerTransaction,
+            partitions: TxnPartitionSet::new(),
+        }))
+    });
+}
+
+/// Sends a request to a coordinator on another node, which never responds.
+fn check_lost_request_fails_early(request_for: fn(TopicId) -> CoordinatorRequest) {
+    check(3, move |bench| async move {
         let partition = bench.add_topic_led_by(&[2])[0];
         let node = NodeRegistration {
             id: NodeId(2),
@@ -264,16 +287,7 @@ fn a_lost_read_of_a_share_groups_position_fails_early() {
         };
         bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
 
-        let request = CoordinatorRequest::Share(shares::ShareStateRequest::NextOffset(
-            shares::NextOffsetParams {
-                key: shares::SharePartitionKey {
-                    group: "g".into(),
-                    topic: partition.topic,
-                    partition: 0,
-                },
-                log_start: Offset(0),
-            },
-        ));
+        let request = request_for(partition.topic);
         let started = bench.core.rt.now();
         let wait_max = Duration::from_secs(30);
         let broker = Broker(bench.core.clone());

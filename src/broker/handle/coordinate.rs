@@ -20,10 +20,10 @@ use crate::{Broker, Error as BrokerError};
 
 /// How long to wait for the creation of an internal topic. Clients retry after a timeout.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long to wait for a read-only request to a coordinator on another node. After this time, the
-/// request or its response counts as lost. It is much shorter than a share group's locks, because
-/// other requests wait for the same response.
-const READ_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long to wait for a repeatable request to a coordinator on another node. After this time, the
+/// request or its response counts as lost. It is much shorter than a share group's locks and than a
+/// client's timeout, because other requests wait for the same response, and so does a stop.
+const REPEATABLE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 impl Broker {
     /// Sends a request to the coordinator of `key`, and waits at most `wait_max` for the reply.
@@ -134,8 +134,10 @@ impl Broker {
         if let Some(peer_request) = to_peer_request(group, &request)
             && let Some(leader) = remote_leader(core, partition)
         {
-            let wait_max =
-                if request.is_read_only() { wait_max.min(READ_WAIT_MAX) } else { wait_max };
+            // Adding a partition to a transaction a second time changes nothing.
+            let is_repeatable =
+                request.is_read_only() || matches!(request, CoordinatorRequest::Transaction(_));
+            let wait_max = if is_repeatable { wait_max.min(REPEATABLE_WAIT_MAX) } else { wait_max };
             let call = peers::call_node(core, leader.node, leader.core, peer_request, wait_max);
             return match call.await {
                 Ok(PeerResponse::Transaction(reply)) => reply.map(CoordinatorReply::Transaction),

@@ -7,8 +7,8 @@ use corelog_auth::testing::TestIssuer;
 use corelog_auth::{CredentialVerifiers, SaslMechanism};
 use corelog_base::{NodeId, TimestampMs};
 use corelog_cluster::{
-    ClusterId, FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataImage, MetadataRecord, PolicyRequest,
-    StaticBrokerConfig, UserChange, plan_policy,
+    ClusterId, FEATURE_LEVEL_MAX, LEVEL_FEATURE, MetadataImage, MetadataRecord, NodeRegistration,
+    PolicyRequest, StaticBrokerConfig, UserChange, plan_policy,
 };
 
 use super::http::ATTEMPTS_PER_ADDRESS_MAX;
@@ -26,6 +26,7 @@ fn images() -> [MetadataImage; 2] {
     let _ = image.apply(&cluster);
     let _ = image
         .apply(&MetadataRecord::Feature { name: LEVEL_FEATURE.into(), level: FEATURE_LEVEL_MAX });
+    let _ = image.apply(&MetadataRecord::Node(NodeRegistration::default()));
 
     ["secret", "new"].map(|password| {
         let request = PolicyRequest::AlterUsers(vec![UserChange {

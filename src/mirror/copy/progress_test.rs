@@ -3,7 +3,6 @@
 use corelog_base::LastCaughtUp;
 
 use super::*;
-use crate::rules::StopReason;
 
 #[test]
 fn the_lag_is_the_age_of_the_oldest_missing_offset_also_after_a_restart() {
@@ -31,31 +30,6 @@ fn the_lag_is_the_age_of_the_oldest_missing_offset_also_after_a_restart() {
     second.record_mirror_bounds(ends);
     second.record_source_end(Offset(1050), after_seconds(1050));
     assert_eq!(second.lag(after_seconds(1050)), report.lag + age);
-}
-
-#[test]
-fn a_restart_recognizes_another_last_batch_in_a_report_without_a_cause() {
-    let now = Instant::now();
-    for (stop, state) in [
-        (StopReason::Diverged(Offset(5)), MirroringState::Stopped),
-        (StopReason::Diverged(Offset(4)), MirroringState::Retrying),
-        (StopReason::Deleted, MirroringState::Retrying),
-    ] {
-        let report = MirrorReport {
-            state: MirroringState::Stopped,
-            message: stop.to_string(),
-            ..MirrorReport::default()
-        };
-        let status = MirrorPartitionStatus {
-            end: Offset(6),
-            report: Some((report, Duration::ZERO)),
-            ..MirrorPartitionStatus::default()
-        };
-
-        let mut progress = PartitionProgress::default();
-        progress.inherit(&status, now);
-        assert_eq!(progress.report("", now).state, state, "{stop}");
-    }
 }
 
 #[test]

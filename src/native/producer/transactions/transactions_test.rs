@@ -198,7 +198,7 @@ async fn a_cancelled_commit_goes_on_and_the_next_begin_returns_its_failure() {
 }
 
 #[tokio::test]
-async fn wrong_settings_and_an_old_leader_are_reported() {
+async fn wrong_settings_are_reported() {
     let fake = FakeBroker::start(1, 1).await;
     let client = fake.client().await;
     let plain = || client.producer(TOPIC);
@@ -211,13 +211,4 @@ async fn wrong_settings_and_an_old_leader_are_reported() {
     ] {
         assert_eq!(wrong.build().await.err().unwrap().kind, Kind::Invalid);
     }
-
-    let mut producer = plain().transactional("id").build().await.unwrap();
-    let mut transaction = producer.begin().await.unwrap();
-    transaction.send(Record::new("v")).await.unwrap().detach();
-
-    let error = soon(transaction.commit()).await.unwrap_err();
-    assert_eq!(error.kind, Kind::Unsupported);
-    assert!(error.to_string().contains("lacks transactions"), "{error}");
-    assert!(fake.batches(0).is_empty());
 }

@@ -172,6 +172,6 @@ fn a_corrupt_only_voter_waits_for_a_learner_until_that_is_drained() {
     let [voter, learner, _empty] = corrupt_voter_with_learners(&world);
     voter.says(&format!("`corelog cluster drain {}`", learner.id()));
     voter.command(|| OperatorCommand::SetNode(NodeId(learner.id()), DesiredNodeState::Drained));
-    voter.says("are lost");
+    voter.says("have corrupt batches");
     assert_eq!(committed(&voter, "billing"), Offset(-1));
 }
