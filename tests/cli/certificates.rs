@@ -3,6 +3,7 @@
 use corelog_faults::{ClusterSecurity, free_ports};
 use corelog_tls::testing::TestAuthority;
 
+use super::mirror_switch::eventually;
 use super::*;
 
 /// A folder with a node's data and log, and with the files that its settings name.
@@ -122,7 +123,8 @@ fn a_certificate_names_the_first_administrator_only_if_that_is_a_super_user() {
         let (code, _, said) =
             site.run("acl list -X ssl.keystore.location=client.pem -X ssl.ca.location=root.pem");
         assert_eq!(code == 0, is_served, "{said}");
-        assert_eq!(site.text("log").contains("add User:admin to acl.super_users"), !is_served);
+        // Another thread writes the log, so the advice may follow the refusal.
+        eventually(|| site.text("log").contains("add User:admin to acl.super_users") != is_served);
     }
 }
 

@@ -74,6 +74,7 @@ pub(crate) async fn run(
         rt.sleep(LEADER_POLL_INTERVAL).await;
     }
     core.step_replicas(&groups, Replica::end_transfer);
+    core.step_replication(|cx| announce_kept_leaderships(cx, &groups));
 
     count_moved(core, &groups) > 0
 }
@@ -95,6 +96,16 @@ fn transferable_groups(view: &View<'_>) -> Vec<GroupId> {
         }
     }
     groups
+}
+
+/// Announces again each of `groups` that this node still leads after its transfer.
+///
+/// The successor may be a candidate that can't flush its vote. It then follows nobody, and would
+/// tell its clients that the partition has no leader.
+fn announce_kept_leaderships(cx: &mut ReplicationContext<'_>, groups: &[GroupId]) {
+    let view = cx.view;
+    let kept = groups.iter().filter(|group| view.leads(**group));
+    cx.effects.leader_changes.extend(kept.map(|group| (*group, view.leadership(*group))));
 }
 
 /// Returns how many of `groups` another node leads.

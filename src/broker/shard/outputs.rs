@@ -268,15 +268,20 @@ impl Shard {
         // A replica that is no longer a member receives no Raft messages, so other nodes may have
         // announced a newer leader. The same holds once the replica is removed.
         let announced = self.leadership(group);
-        let is_local = match self.replicas.get_mut(&group) {
+        let is_news = match self.replicas.get_mut(&group) {
             Some(replica) => {
                 replica.record_announced_leader(announced);
-                true
+
+                // A leader that has announced itself during this replica's candidacy still leads.
+                let stays_leaderless =
+                    leadership.leader.is_none() && replica.raft_leadership().leader.is_none();
+                let is_led_elsewhere = announced.leader.is_some_and(|node| node != self.env.node);
+                !(stays_leaderless && is_led_elsewhere && announced.epoch < leadership.epoch)
             }
             None => group == GroupId::METADATA,
         };
 
-        if is_local && leadership.epoch >= announced.epoch {
+        if is_news && leadership.epoch >= announced.epoch {
             if announced.leader == Some(self.env.node) && leadership.leader.is_none() {
                 effects.resigned_groups.push(group);
             }
