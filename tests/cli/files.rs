@@ -108,6 +108,7 @@ fn the_first_reports_record_the_value_that_keeps_more() {
     nodes.iter().for_each(Node::is_ready);
     until_success(&nodes[0].kafka(), &["topic", "create", "orders"]);
 
+    // Until both files are reported, each node describes its own, and deletes nothing by it.
+    until_json(&nodes[0].kafka(), &DESCRIBE, |described| retention_ms(described) == "-1");
     check_warned(&nodes[0], &[1]);
-    check_retention(&nodes[0], "-1");
 }

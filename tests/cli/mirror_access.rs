@@ -278,7 +278,7 @@ fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
         &with_source("promote t --no-fence --dry-run --accept permissions", &file),
     );
 
-    let promote = with_source("promote t --reverse --accept permissions", &file);
+    let promote = with_source("promote t --reverse", &file);
     for (missing, acl) in [
         ("Alter on the cluster", "alter --cluster"),
         ("Write on the topic", "write --topic t"),
@@ -289,7 +289,9 @@ fn a_dry_run_names_the_permissions_that_a_switch_and_its_way_back_lack() {
         source.run_ok(&format!("acl allow mirror --operation {acl}"));
     }
 
-    run_ok(&destination, &promote, "");
+    // The destination has no ACLs, and nothing else is left to accept.
+    let out = run_ok(&destination, &[&promote[..], &["--accept", "permissions"]].concat(), "");
+    assert_eq!(out.matches("accepted:").count(), 1, "{out}");
     run_ok(&destination, &words("produce t"), "back\n");
     source.run_until("consume t -e", |(_, out, _)| out.contains("back"));
 }
