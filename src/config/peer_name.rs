@@ -77,10 +77,7 @@ pub fn prefer_non_loopback(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
 }
 
 /// Sorts and deduplicates the result of a DNS lookup: IPv4 before IPv6, and loopback addresses
-/// last.
-///
-/// Nodes of version 0.1 listen only on the first address, and connect to their peers only there. So
-/// all nodes must use the same order, whatever order the name server returns.
+/// last. So all nodes use the same order, whatever order the name server returns.
 ///
 /// # Errors
 /// If the lookup has failed or has returned no address.

@@ -18,7 +18,7 @@
 //! | 1 | the number of metadata voters, in the sender's view; at least 1 |
 //! | 4 | CRC32C of the preceding 20 bytes |
 //!
-//! Version 0.1 sends zeros there, and ignores what it receives.
+//! An endpoint without a monitor sends zeros there, and ignores what it receives.
 
 use std::collections::BTreeMap;
 

@@ -90,8 +90,7 @@ impl MemberRegistry {
     }
 
     /// Returns whether a peer's member list is at least as recent as this node's. Otherwise the
-    /// peer may run on a backup from before this node joined. Earlier versions send no history, and
-    /// are trusted.
+    /// peer may run on a backup from before this node joined. A peer without a history is trusted.
     pub fn is_peer_membership_current(&self, peer: &Introduction) -> bool {
         let Some(history) = peer.history else {
             return true;

@@ -11,7 +11,7 @@ use corelog_base::{
 };
 use corelog_cluster::{MetadataImage, MetadataRecord, NodeRegistration, SUPPORTED_FEATURE_LEVELS};
 use corelog_consensus::{
-    Consensus, ConsensusInput, GroupSpec, LogSnapshot, RestoredRaftState, StateLoss,
+    Consensus, ConsensusInput, GroupSpec, LogSnapshot, RaftRole, RestoredRaftState, StateLoss,
 };
 use corelog_coordinator::transactions::{
     AddPartitionsParams, PendingMarkers, TxnPartitionSet, TxnProtocol, TxnRequest,
@@ -247,6 +247,64 @@ fn check_end_is_withheld(silence: Duration, successor: Option<u64>) {
 
         let outcome = read().await;
         assert!(matches!(outcome, Err(Error::NotLeader { leader: None, .. })), "{outcome:?}");
+    });
+}
+
+/// The successor may have become a candidate that can't flush its vote, and then knows no leader.
+#[test]
+fn a_leader_announces_itself_again_after_a_failed_transfer() {
+    check(3, |bench| async move {
+        let (key, spec) = bench.create_replicated("t");
+        let group = spec.group;
+        let node = NodeRegistration { id: NodeId(3), cores: 1, ..NodeRegistration::default() };
+        bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
+
+        let mut peer = Consensus::new(2, NodeId(2));
+        let restored = RestoredRaftState::default();
+        peer.step(bench.core.rt.now(), ConsensusInput::Create { spec, restored }, &mut Vec::new());
+        for _ in 0..1_000 {
+            bench.step_peer(&mut peer);
+            bench.core.rt.sleep(SHORT).await;
+        }
+
+        // Node 3 never responds.
+        let broker = Broker(bench.core.clone());
+        let leadership = broker.leadership(key);
+        bench.core.rt.spawn(async move {
+            assert!(!broker.transfer_leadership(key, NodeId(3)).await);
+        });
+
+        let announcement = Frame::Leaders(vec![LeaderAnnouncement { group, leadership }]);
+        let mut is_announced = false;
+        for _ in 0..1_000 {
+            bench.step_peer(&mut peer);
+            bench.core.rt.sleep(SHORT).await;
+            is_announced |= bench.has_sent(NodeId(3), &announcement);
+        }
+        assert!(is_announced);
+    });
+}
+
+/// A candidate starts over after each timeout, which says nothing new about the leader.
+#[test]
+fn a_candidate_keeps_the_leader_that_has_announced_itself_since() {
+    check(3, |bench| async move {
+        let (key, spec) = bench.create_replicated("t");
+        let group = spec.group;
+        let report_candidacy = || {
+            let leaderless = Leadership { leader: None, epoch: LeaderEpoch(3) };
+            bench.core.run(|shard, effects| {
+                shard.handle_role_change(group, leaderless, RaftRole::Candidate, Offset(0), effects)
+            });
+        };
+        report_candidacy();
+
+        let leadership = Leadership { leader: Some(NodeId(2)), epoch: LeaderEpoch(2) };
+        let frame = Frame::Leaders(vec![LeaderAnnouncement { group, leadership }]);
+        inbox::handle_peer_frame(&bench.core, NodeId(2), frame.encode().concat().into());
+        report_candidacy();
+
+        assert_eq!(Broker(bench.core.clone()).leadership(key), leadership);
     });
 }
 

@@ -320,6 +320,11 @@ impl CoreFixture {
         }
     }
 
+    /// Returns whether `frame` was sent to `node`, and is not taken yet.
+    pub(crate) fn has_sent(&self, node: NodeId, frame: &Frame) -> bool {
+        self.sent.with(|sent| sent.iter().any(|(to, other)| *to == node && other == frame))
+    }
+
     /// Removes and returns the frames that were sent to other nodes.
     pub(crate) fn take_sent(&self) -> Vec<(NodeId, Frame)> {
         self.sent.with(std::mem::take)

@@ -257,7 +257,7 @@ impl Shard {
 
     /// Announces a group's new leadership to all cores, and passes the new role to the controller
     /// or the replica.
-    fn handle_role_change(
+    pub(crate) fn handle_role_change(
         &mut self,
         group: GroupId,
         leadership: Leadership,
