@@ -182,6 +182,13 @@ versions *ARGUMENTS: _release
 native-outside *COMMIT: _release
     BINARY={{release}} tests/native/run outside {{COMMIT}}
 
+# The simulator counts the work in user space. The kernel's counts need perf, and root.
+[doc("Count what a request costs, with three replicas and with one")]
+[group("speed")]
+budget *ARGUMENTS: _release
+    cargo test --workspace --test listeners budget:: -- --nocapture
+    BINARY={{release}} bench/peers/run request_counts {{ARGUMENTS}}
+
 # With --page FILE, the marked tables in it are replaced. For tuning: --short. With Java's clients: --parts everyday
 [doc("Measure rates and latencies beside Apache Kafka, Redis and fio")]
 [group("speed")]

@@ -35,14 +35,18 @@ def both_clusters(options: Namespace) -> Iterator[dict[str, Cluster]]:
         yield clusters
 
 
-def measure(cluster: Cluster, options: Namespace, rate: int) -> dict[str, float]:
-    """Offers so many records per second, which consumers read as they come. The CPU time is that of all nodes."""
-    arguments = [
+def steady_load(rate: int) -> list[str]:
+    """Returns the benchmark's arguments for so many records per second, which consumers read as they come."""
+    return [
         "--mode", "both", "--rate", str(rate), "--batch", str(max(1, rate // REQUESTS_PER_SECOND)), "--warmup", "2s",
         "--partitions", str(PARTITIONS), "--connections", str(2 * NODES), "--consumers", str(NODES),
     ]
+
+
+def measure(cluster: Cluster, options: Namespace, rate: int) -> dict[str, float]:
+    """Runs the steady load at this rate. The CPU time is that of all nodes."""
     with temporary_topic(cluster, PARTITIONS) as topic, counting(cluster, topic) as cost:
-        result = Load(cluster, options, topic, arguments, options.seconds).result()
+        result = Load(cluster, options, topic, steady_load(rate), options.seconds).result()
     return {"rate": result["rate_per_s"], "held": float(result["held"]), "cpu": cost.cpu_us_per_record()} | valid_latencies(result)
 
 

@@ -24,6 +24,7 @@ import instructions
 import latency
 import repairs
 import replicas
+import request_counts
 import standard_suite
 import variants
 import yardstick_report
@@ -203,6 +204,8 @@ def repair(options: Namespace) -> Runs:
 
 
 def counts(options: Namespace) -> Runs:
+    yield from request_counts.per_request(options_with(options, seconds=min(options.seconds, 5)))
+
     cases = [("one node", 1, 1, "single"), ("three nodes", NODES, 1, "single"), ("one core", 1, 1, "spread"), ("32 cores", 1, 32, "spread")]
     for name, nodes, core_count, load in [*cases, ("one node and a consumer", 1, 1, instructions.CONSUMED)]:
         own = options_with(options, loads=[load], seconds=min(options.seconds, 5))

@@ -23,6 +23,8 @@ COLUMNS = {
     "rate": "records/s", "p50": "p50, ms", "p99": "p99, ms", "p99.9": "p99.9, ms", "end p99": "end to end p99, ms",
     "read": "read, MB/s", "bytes": "bytes written per byte", "cpu": "CPU per record, µs",
     "instructions": "instructions per record", "allocations": "allocations per record",
+    "request cpu": "CPU per request, µs", "segments": "TCP segments per request", "enters": "`io_uring_enter` per request",
+    "switches": "context switches per request",
     "background": "background work, MB/s", "late": "late requests, %", "delay p99": "the generator's delay, p99, ms", "steal": "steal, %",
     "messages": "messages between cores per record", "flushes": "flushes per record", "busiest": "busiest core, times the mean",
 }

@@ -60,6 +60,12 @@ pub fn held_bytes() -> isize {
     COUNTERS.with(|cell| cell.get().live_bytes)
 }
 
+/// Returns the number of allocations and reallocations that this thread has made. Always 0 unless
+/// [`CountingAllocator`] is installed.
+pub fn allocation_count() -> u64 {
+    COUNTERS.with(|cell| cell.get().allocations)
+}
+
 /// Runs `code`, and returns its result with this thread's heap usage during the call. The usage is
 /// zero unless [`CountingAllocator`] is installed.
 pub fn measure<T>(code: impl FnOnce() -> T) -> (T, MemoryUsage) {

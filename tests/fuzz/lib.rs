@@ -23,7 +23,7 @@ mod mutate;
 mod recorded;
 mod run;
 
-pub use allocator::{CountingAllocator, MemoryUsage, held_bytes, measure};
+pub use allocator::{CountingAllocator, MemoryUsage, allocation_count, held_bytes, measure};
 pub use corpus::{Seed, hex, read_corpus};
 pub use mutate::mutate;
 pub use recorded::{FrameSample, check_recorded};

@@ -50,6 +50,11 @@ impl Sim {
         self.0.with(|world| world.poll_tracker.clone())
     }
 
+    /// Makes [`Host::work`] include allocations. `count` returns how many this thread has made.
+    pub fn count_allocations(&self, count: fn() -> u64) {
+        self.0.with(|world| world.allocation_count = count);
+    }
+
     /// Returns an independent random generator, seeded from that of the simulation.
     pub fn fork_random(&self) -> Random {
         self.0.with(|world| Random::new(world.random.next_u64()))
@@ -112,7 +117,7 @@ impl Sim {
                 let mut context = Context::from_waker(&waker);
                 let poll = AssertUnwindSafe(|| future.as_mut().poll(&mut context).is_ready());
 
-                let done = catch_unwind(poll).unwrap_or_else(|panic| {
+                let done = self.count_poll(|| catch_unwind(poll)).unwrap_or_else(|panic| {
                     self.handle_task_panic(panic);
                     true
                 });
@@ -133,6 +138,21 @@ impl Sim {
 
         self.0.with(|world| world.assert_within_limits());
         true
+    }
+
+    /// Runs the poll of a task, and adds it with its allocations to the work of the task's host.
+    fn count_poll<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let (host, allocation_count) =
+            self.0.with(|world| (world.poll_tracker.get().1 as usize, world.allocation_count));
+        let allocations_before = allocation_count();
+        let outcome = poll();
+
+        self.0.with(|world| {
+            let work = &mut world.host(host).work;
+            work.polls += 1;
+            work.allocations += allocation_count() - allocations_before;
+        });
+        outcome
     }
 
     /// Passes a task's panic to the panic watcher of its host. Unless the watcher handles it by

@@ -14,6 +14,7 @@ use crate::executor::Sim;
 use crate::stream::host_address;
 use crate::time::HostClock;
 use crate::watch::FileRemoval;
+use crate::work::HostWork;
 
 /// A handle to a simulated machine with cores, one disk and an IP address. Clones refer to the same
 /// machine.
@@ -42,6 +43,11 @@ impl Host {
     pub fn boot_id(&self) -> String {
         let power_losses = self.sim.0.with(|world| world.host(self.index).power_losses);
         format!("{}-{power_losses}", self.index)
+    }
+
+    /// Returns what the tasks of this host have done so far.
+    pub fn work(&self) -> HostWork {
+        self.sim.0.with(|world| world.host(self.index).work)
     }
 
     pub fn sim(&self) -> &Sim {

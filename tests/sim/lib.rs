@@ -75,6 +75,7 @@ mod stream;
 mod time;
 mod watch;
 mod watchdog;
+mod work;
 mod world;
 
 #[cfg(test)]
@@ -98,4 +99,5 @@ pub use name_server::NameServer;
 pub use runtime::Simulated;
 pub use watch::{FileRemoval, PollTracker};
 pub use watchdog::watch_seed;
+pub use work::HostWork;
 pub use world::SimOptions;

@@ -153,6 +153,12 @@ impl TcpEndpoint {
         [end(&forward, &reverse, generations[0]), end(&reverse, &forward, generations[1])]
     }
 
+    /// Adds one send to the work of this end's host.
+    pub(crate) fn count_send(&self) {
+        let host = self.outgoing.with(|pipe| pipe.from);
+        self.sim.0.with(|world| world.host(host).work.sends += 1);
+    }
+
     /// Closes both directions, and notifies the peer unless this host has lost power.
     pub(crate) fn close(&self) {
         let host = self.outgoing.with(|pipe| pipe.from);

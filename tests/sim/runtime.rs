@@ -169,6 +169,7 @@ impl RuntimeBackend for SimRuntime {
 
     fn now(&self) -> Monotonic {
         self.sim.0.with(|world| {
+            world.host(self.host).work.clock_reads += 1;
             let clock = world.host(self.host).clock;
             clock.map_or(world.now, |clock| clock.read(world.now))
         })
@@ -176,6 +177,7 @@ impl RuntimeBackend for SimRuntime {
 
     fn wall(&self) -> TimestampMs {
         self.sim.0.with(|world| {
+            world.host(self.host).work.clock_reads += 1;
             let skew = world.host(self.host).wall_skew_ms;
             TimestampMs(WALL_CLOCK_START_MS + skew + (world.now.0 / 1_000_000) as i64)
         })
@@ -197,7 +199,10 @@ impl RuntimeBackend for SimRuntime {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
-        let clock = self.sim.0.with(|world| world.host(self.host).clock);
+        let clock = self.sim.0.with(|world| {
+            world.host(self.host).work.timers += 1;
+            world.host(self.host).clock
+        });
         let duration = clock.map_or(duration, |clock| clock.time_for(duration));
         Sleep::new(&self.sim, duration)
     }

@@ -90,6 +90,7 @@ impl Stream for SimStream {
         // Clone the endpoint and not the stream, so that a blocked send does not keep the socket
         // open.
         let endpoint = self.0.endpoint.clone();
+        endpoint.count_send();
         async move {
             for mut part in parts {
                 while !part.is_empty() {

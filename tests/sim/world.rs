@@ -19,6 +19,7 @@ use crate::listener::Backlog;
 use crate::name_server::NameServer;
 use crate::time::HostClock;
 use crate::watch::{PollTracker, RemovalWatcher};
+use crate::work::HostWork;
 use corelog_rt::Shared;
 
 /// The probability that a latency is an outlier.
@@ -160,6 +161,7 @@ pub(crate) struct HostState {
     pub(crate) last_ephemeral_port: u16,
     pub(crate) removal_watcher: Option<RemovalWatcher>,
     pub(crate) panic_watcher: Option<PanicWatcher>,
+    pub(crate) work: HostWork,
 }
 
 /// The entire mutable state of one simulation: clock, events, tasks, hosts and network.
@@ -185,6 +187,8 @@ pub(crate) struct World {
     /// The id most recently assigned to a disk operation or a listening socket.
     pub(crate) last_io_id: u64,
     pub(crate) poll_tracker: PollTracker,
+    /// Returns the number of allocations on this thread so far.
+    pub(crate) allocation_count: fn() -> u64,
     woken: WakeQueue,
 }
 
@@ -217,6 +221,7 @@ impl World {
             name_server: NameServer::default(),
             last_io_id: 0,
             poll_tracker: PollTracker::default(),
+            allocation_count: || 0,
             woken: WakeQueue::default(),
         }
     }
@@ -244,6 +249,7 @@ impl World {
             last_ephemeral_port: EPHEMERAL_PORT_BASE,
             removal_watcher: None,
             panic_watcher: None,
+            work: HostWork::default(),
         });
         self.hosts.len() - 1
     }
@@ -301,6 +307,7 @@ impl World {
     pub(crate) fn spawn(&mut self, core: usize, future: TaskFuture) {
         let task = self.next_task_id;
         self.next_task_id += 1;
+        self.hosts[self.cores[core].host].work.spawned_tasks += 1;
 
         let waker = Arc::new(TaskWaker {
             task_id: task,

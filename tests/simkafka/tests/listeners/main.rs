@@ -2,6 +2,7 @@
 
 mod allocations;
 mod broker;
+mod budget;
 #[path = "../../../hostile/clients/mod.rs"]
 mod clients;
 mod fixtures;
