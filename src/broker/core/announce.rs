@@ -78,8 +78,26 @@ pub(super) fn announce_to_stale_nodes(core: &Core) {
     core.informed_nodes.with(|informed| informed.extend(&stale_nodes));
 
     announce_leaders_with_isr(core, core.view(local_leaders), &stale_nodes);
-    let local_groups = core.view(|view| view.replicas.keys().copied().collect::<Vec<_>>());
-    announce_resignations(core, &local_groups, &stale_nodes);
+    announce_resignations(core, &core.view(local_and_leaderless_groups), &stale_nodes);
+}
+
+/// Returns the groups with a replica on this core. The metadata core adds the partitions of
+/// other nodes that have lost their leader: a node that has started since may have to recover one,
+/// and must then lead in a higher epoch.
+fn local_and_leaderless_groups(view: &View<'_>) -> Vec<GroupId> {
+    let mut groups = Vec::from_iter(view.replicas.keys().copied());
+    if view.core != METADATA_CORE {
+        return groups;
+    }
+
+    for partition in view.image.topics().flat_map(|topic| topic.partitions()) {
+        let leadership = view.leadership(partition.group);
+        let has_lost_leader = leadership.leader.is_none() && leadership != Leadership::UNKNOWN;
+        if has_lost_leader && partition.members().all(|member| member.node != view.node) {
+            groups.push(partition.group);
+        }
+    }
+    groups
 }
 
 /// Announces `leaders` to `nodes`, each with its ISR. A full ISR is announced too, because the

@@ -308,6 +308,32 @@ fn a_candidate_keeps_the_leader_that_has_announced_itself_since() {
     });
 }
 
+/// A recovery that began below that epoch stayed invisible to the nodes that remembered it.
+#[test]
+fn a_node_that_connects_learns_the_last_epoch_of_a_partition_without_a_leader() {
+    check(3, |bench| async move {
+        let key = bench.add_topic_led_by(&[2])[0];
+        let group = bench.core.view(|view| view.group_of(key)).unwrap();
+        let leaderless = |epoch| {
+            let leadership = Leadership { leader: None, epoch: LeaderEpoch(epoch) };
+            Frame::Leaders(vec![LeaderAnnouncement { group, leadership }])
+        };
+        let receive = |node, frame: Frame| {
+            inbox::handle_peer_frame(&bench.core, NodeId(node), frame.encode().concat().into());
+        };
+
+        receive(2, leaderless(1));
+        let node = NodeRegistration { id: NodeId(3), cores: 1, ..NodeRegistration::default() };
+        bench.publish_metadata([UpdateContent::Records(vec![MetadataRecord::Node(node)])]);
+        bench.core.rt.sleep(Duration::from_secs(1)).await;
+        assert!(bench.has_sent(NodeId(3), &leaderless(1)));
+
+        receive(3, leaderless(900));
+        assert_eq!(bench.core.shard.with(|shard| shard.highest_epoch(group)), LeaderEpoch(900));
+        assert_eq!(Broker(bench.core.clone()).leadership(key).epoch, LeaderEpoch(1));
+    });
+}
+
 /// A share fetch reads one partition after the other, and its acquired records stay locked for 30
 /// s.
 #[test]

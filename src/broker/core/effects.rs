@@ -45,7 +45,9 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
         core.post_to_other_cores(|| MeshMessage::Leaders(leaders.clone()));
         announce::announce_new_leaders(core, &leaders);
         if !resigned.is_empty() {
-            core.post_to_other_cores(|| MeshMessage::Resigned(core.node, resigned.clone()));
+            let epoch_of = |group| core.view(|view| view.leadership(group).epoch);
+            let with_epochs = || resigned.iter().map(|group| (*group, epoch_of(*group))).collect();
+            core.post_to_other_cores(|| MeshMessage::Resigned(core.node, with_epochs()));
             announce::announce_resignations(core, resigned, &core.other_nodes());
         }
     }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use corelog_base::{CoreId, GroupId, NodeId};
+use corelog_base::{CoreId, GroupId, LeaderEpoch, NodeId};
 use corelog_consensus::{ConsensusInput, PeerMessage};
 use corelog_coordinator::CoordinatorRequest;
 
@@ -91,7 +91,7 @@ fn step_raft(core: &Rc<Core>, message: PeerMessage) {
 }
 
 /// Records that the node `from` no longer leads `groups`.
-fn record_resignations(core: &Core, from: NodeId, groups: &[GroupId]) {
+fn record_resignations(core: &Core, from: NodeId, groups: &[(GroupId, LeaderEpoch)]) {
     core.shard.with(|shard| shard.leaders_mut().apply_resignations(from, groups));
 }
 
@@ -192,10 +192,10 @@ fn handle_leader_updates(core: &Core, from: NodeId, updates: &[LeaderAnnouncemen
         core.post_to_other_cores(|| MeshMessage::Leaders(changed.clone()));
     }
 
-    let resigned: Vec<GroupId> = updates
+    let resigned: Vec<(GroupId, LeaderEpoch)> = updates
         .iter()
         .filter(|update| update.leadership.leader.is_none())
-        .map(|update| update.group)
+        .map(|update| (update.group, update.leadership.epoch))
         .collect();
     if !resigned.is_empty() {
         core.post_to_other_cores(|| MeshMessage::Resigned(from, resigned.clone()));

@@ -564,7 +564,7 @@ impl Shard {
 
     /// Returns a partition's highest epoch known on this core, even if no leader was elected in it.
     pub(crate) fn highest_epoch(&self, group: GroupId) -> LeaderEpoch {
-        let elected = self.leadership(group).epoch;
+        let elected = self.leaders.highest_epoch(group);
         match self.replicas.get(&group) {
             Some(replica) => replica.raft_leadership().epoch.max(elected),
             None => elected,

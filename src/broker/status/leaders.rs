@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use corelog_base::{GroupId, IdMap, Monotonic, NodeId};
+use corelog_base::{GroupId, IdMap, LeaderEpoch, Monotonic, NodeId};
 use corelog_cluster::MetadataImage;
 
 use crate::api::Leadership;
@@ -24,6 +24,9 @@ pub(crate) struct LeaderAnnouncement {
 #[derive(Default)]
 pub(crate) struct LeaderCache {
     by_group: IdMap<GroupId, Leadership>,
+    /// The highest epoch that another node has reported for each group without a leader. Only a
+    /// recovery uses it, because a stale one would hide the leader from clients.
+    reported_epochs: IdMap<GroupId, LeaderEpoch>,
     /// For each group whose leader clients wait for: the leader when the wait started, and that
     /// time. The epoch is omitted, so that a series of failed elections counts as one change.
     client_waits: IdMap<GroupId, (Option<NodeId>, Monotonic)>,
@@ -37,6 +40,12 @@ impl LeaderCache {
     /// Returns a group's cached leadership, or [`Leadership::UNKNOWN`].
     pub(crate) fn get(&self, group: GroupId) -> Leadership {
         self.by_group.get(&group).copied().unwrap_or(Leadership::UNKNOWN)
+    }
+
+    /// Returns the highest epoch of a group that this core has cached, or another node has reported.
+    pub(crate) fn highest_epoch(&self, group: GroupId) -> LeaderEpoch {
+        let cached = self.get(group).epoch;
+        self.reported_epochs.get(&group).map_or(cached, |reported| cached.max(*reported))
     }
 
     /// Returns the groups whose leader is one of `nodes`.
@@ -93,6 +102,7 @@ impl LeaderCache {
     pub(crate) fn remove(&mut self, group: GroupId) {
         self.client_waits.remove(&group);
         self.by_group.remove(&group);
+        self.reported_epochs.remove(&group);
         self.route_changes.notify();
     }
 
@@ -185,9 +195,14 @@ impl LeaderCache {
     }
 
     /// Clears the leader of those `groups` that the node `from` led. Only the leader itself is
-    /// trusted with this, because other nodes may merely be cut off.
-    pub(crate) fn apply_resignations(&mut self, from: NodeId, groups: &[GroupId]) {
-        for group in groups {
+    /// trusted with this, because other nodes may merely be cut off. Each group comes with the last
+    /// epoch that the node knows.
+    pub(crate) fn apply_resignations(&mut self, from: NodeId, groups: &[(GroupId, LeaderEpoch)]) {
+        for (group, epoch) in groups {
+            if *epoch > self.highest_epoch(*group) {
+                self.reported_epochs.insert(*group, *epoch);
+            }
+
             if let Some(cached) = self.by_group.get_mut(group)
                 && cached.leader == Some(from)
             {

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{
-    CoreId, GroupId, LogIndex, MirrorPartitionStatus, Monotonic, NodeId, Offset, TopicId,
+    CoreId, GroupId, LeaderEpoch, LogIndex, MirrorPartitionStatus, Monotonic, NodeId, Offset,
+    TopicId,
 };
 use corelog_cluster::{MetadataChange, MetadataImage, NodeRegistration};
 use corelog_consensus::PeerMessage;
@@ -96,9 +97,9 @@ pub(crate) enum MeshMessage {
     /// Forwards the out-of-sync replicas that a leader's node has announced. If dropped, the
     /// receiver reports stale status until the next change.
     Isr(NodeId, IsrUpdates),
-    /// Reports that a node no longer leads these groups. If dropped, the receiver's status is
-    /// stale.
-    Resigned(NodeId, Vec<GroupId>),
+    /// Reports that a node no longer leads these groups, and their last epochs. If dropped, the
+    /// receiver's status is stale.
+    Resigned(NodeId, Vec<(GroupId, LeaderEpoch)>),
     /// Ends the backoff of leader transfers to a node. If dropped, the sender repeats it.
     ElectPreferred(NodeId),
     /// Reports whether a node is reachable. If dropped, the receiver's status is stale.
