@@ -110,6 +110,10 @@ pub const FEATURE_LEVEL_MAX: u16 = 10;
 /// enforce.
 pub const LEVEL_OF_SAFE_DEFAULTS: u16 = 10;
 
+/// The feature level from which a follower requests the commits that it needs before the next
+/// append or heartbeat. Version 0.6 relies on its leader to send all of them.
+pub const LEVEL_OF_DEFERRED_COMMITS: u16 = 10;
+
 /// The oldest feature level at which this version serves: that of the previous release. The
 /// controller raises a cluster below it, so no code needs a gate on this level or a lower one.
 pub const FEATURE_LEVEL_MIN: u16 = 9;

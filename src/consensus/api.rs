@@ -161,6 +161,11 @@ pub enum ConsensusInput {
     /// Another node has a new data directory. Its replicas keep their ids, but not the logs for
     /// which they may have been refused: see [`ConsensusOutput::Contradicted`].
     DirectoryReplaced { node: NodeId },
+    /// Requests the commit index from the leader, if this follower has entries that may be
+    /// committed. The caller must mark the message by [`PeerMessage::set_awaits_commits`].
+    RequestCommit { group: GroupId },
+    /// Requests the commit index in every group, as [`ConsensusInput::RequestCommit`] does in one.
+    RequestAllCommits,
     /// Proposes one entry for the leader to append. A refusal is reported by
     /// [`ConsensusOutput::ProposalRefused`].
     Propose { group: GroupId, kind: EntryKind, base_offset: Offset, data: Bytes },

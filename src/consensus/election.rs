@@ -354,6 +354,7 @@ impl GroupEngine {
     pub(crate) fn resign(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
         self.unquiesce(now, out);
         self.election = ElectionState { early_campaign: None, has_resigned: true };
+        self.request_commit(out);
         self.transfer_to_best_successor(now);
     }
 

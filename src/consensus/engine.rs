@@ -326,7 +326,7 @@ impl GroupEngine {
             self.attempt_campaign(now)?;
         }
         if self.commit_notice.deadline().is_some_and(|due| due <= now) {
-            self.send_commit_notice(now);
+            self.send_commit_notices(now);
         }
         if self.quiescence.deadline().is_some_and(|due| due <= now) {
             self.handle_quiescence_timer(now, out);
@@ -405,6 +405,7 @@ impl GroupEngine {
                     // A heartbeat response carries the follower's last index: see `send`.
                     self.check_snapshot_needed(now, from, Some(index), out);
                     self.restore_trust();
+                    self.answer_commit_request(from);
                 } else if is_rejection {
                     self.check_snapshot_needed(now, from, None, out);
                 }
@@ -486,6 +487,18 @@ impl GroupEngine {
             .extract_if(.., |message| message.get_msg_type() == MessageType::MsgHeartbeatResponse)
             .collect();
         self.send(responses, out);
+    }
+
+    /// Sends the leader a heartbeat response that no heartbeat has requested, to report this
+    /// replica's status. Nothing is sent if no leader is known.
+    pub(crate) fn send_status_to_leader(&mut self, out: &mut Vec<ConsensusOutput>) {
+        let raft = &self.raw_node.raft;
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgHeartbeatResponse);
+        message.from = raft.id;
+        message.to = raft.leader_id;
+        message.term = raft.term;
+        self.send(vec![message], out);
     }
 
     /// Advances the start of the log to `start`.
@@ -591,6 +604,7 @@ impl GroupEngine {
             is_quiesced: self.is_quiesced(),
             // A replica that has resigned has a failed disk, or is about to stop.
             is_disk_stuck: self.members.is_disk_stuck || self.election.has_resigned(),
+            awaits_commits: self.awaits_commits(),
             ..MemberFlags::default()
         }
     }
@@ -607,7 +621,7 @@ fn raft_config(spec: &GroupSpec, applied: LogIndex) -> Config {
         max_inflight_msgs: MESSAGES_IN_FLIGHT_MAX,
         check_quorum: true,
         pre_vote: true,
-        // All nodes wait for metadata commits. Other commits travel with the next append.
+        // All nodes wait for metadata commits. For the others, see `commit_notice.rs`.
         skip_bcast_commit: spec.group != GroupId::METADATA,
         max_committed_size_per_ready: COMMITTED_BYTES_MAX,
         ..Config::default()

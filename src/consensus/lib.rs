@@ -89,6 +89,7 @@ pub use api::{
     ConsensusInput, ConsensusLimits, ConsensusOutput, GroupSpec, LogSnapshot, RaftRole, RaftStatus,
     RestoredRaftState, StateLoss,
 };
+pub use commit_notice::CommitPolicy;
 pub use configuration::Configuration;
 pub use contradiction::SKIPPED_TERMS_MAX;
 pub use machine::Consensus;

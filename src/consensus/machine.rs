@@ -10,6 +10,7 @@ use corelog_base::{
 use crate::api::{
     ConsensusInput, ConsensusLimits, ConsensusOutput, GroupSpec, RestoredRaftState, StateLoss,
 };
+use crate::commit_notice::CommitPolicy;
 use crate::engine::GroupEngine;
 use crate::lost_state::report_lost_state;
 
@@ -20,6 +21,7 @@ pub struct Consensus {
     /// The id of the local node.
     node: NodeId,
     limits: ConsensusLimits,
+    commit_policy: CommitPolicy,
     /// The seeded source of election timeouts, skipped terms and recovery ids.
     random: Random,
     /// The engine of each group that has a replica on this core.
@@ -42,6 +44,7 @@ impl Consensus {
         Self {
             node,
             limits: ConsensusLimits::default(),
+            commit_policy: CommitPolicy::default(),
             random: Random::new(seed),
             groups: GroupTable::default(),
             ticking: BTreeSet::new(),
@@ -54,6 +57,15 @@ impl Consensus {
     /// Replaces the limits, with effect from the next flush.
     pub fn set_limits(&mut self, limits: ConsensusLimits) {
         self.limits = limits;
+    }
+
+    /// Sets when followers learn of commits, with effect from each group's next input.
+    pub fn set_commit_policy(&mut self, policy: CommitPolicy) {
+        self.commit_policy = policy;
+    }
+
+    pub fn commit_policy(&self) -> CommitPolicy {
+        self.commit_policy
     }
 
     /// Returns whether the disk accepts no writes, as last reported by
@@ -129,6 +141,13 @@ impl Consensus {
                     engine.handle_entries_read(from, entries);
                     Ok(())
                 })
+            }
+            ConsensusInput::RequestCommit { group } => self.request_commit(now, group, out),
+            ConsensusInput::RequestAllCommits => {
+                // A quiesced group has committed all its entries.
+                for group in self.ticking_groups() {
+                    self.request_commit(now, group, out);
+                }
             }
 
             // Changes of a group's leader or members.
@@ -399,6 +418,14 @@ impl Consensus {
         });
     }
 
+    /// Makes the local follower of `group` request the commit index from its leader.
+    fn request_commit(&mut self, now: Monotonic, group: GroupId, out: &mut Vec<ConsensusOutput>) {
+        self.with_engine(now, group, out, |engine, out| {
+            engine.request_commit(out);
+            Ok(())
+        });
+    }
+
     /// Starts elections in the groups that `node` led, and makes local leaders pause replication to
     /// it.
     fn handle_unreachable(&mut self, now: Monotonic, node: NodeId, out: &mut Vec<ConsensusOutput>) {
@@ -522,6 +549,7 @@ impl Consensus {
         };
 
         engine.members.is_disk_stuck = self.limits.is_disk_stuck;
+        engine.commit_notice.policy = self.commit_policy;
 
         let output_count = out.len();
         if let Err(reason) = work(engine, out) {

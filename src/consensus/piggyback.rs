@@ -17,9 +17,9 @@ pub(crate) const STATE_LOST: u64 = u64::MAX;
 /// The reject hint by which a heartbeat requests the follower to quiesce.
 const QUIESCE_REQUEST: u64 = 1;
 
-/// The bits of the status word that this version does not define: bit 9 and above, and bit 0.
+/// The bits of the status word that this version does not define: bit 10 and above, and bit 0.
 /// Version 0.6 sets bit 0 while its disk has little free space, and no leader reads it.
-const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 9 | 1;
+const UNDEFINED_STATUS_BITS: u64 = u64::MAX << 10 | 1;
 
 /// The fields that we add to a Raft message. They depend on the role of the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,6 +97,8 @@ pub(crate) struct MemberFlags {
     pub(crate) load: ProducerLoad,
     /// Whether the member's disk is full up to its reserve (bit 8). See `full_disk.rs`.
     pub(crate) is_disk_full: bool,
+    /// Whether the member needs each commit promptly (bit 9). See `commit_notice.rs`.
+    pub(crate) awaits_commits: bool,
     /// The bits that this version does not interpret, in their original positions.
     pub(crate) unknown_bits: u64,
 }
@@ -125,6 +127,7 @@ impl MemberFlags {
             is_quiesced: is_set(4),
             is_disk_stuck: is_set(5),
             is_disk_full: is_set(8),
+            awaits_commits: is_set(9),
             load: match (is_set(6), is_set(7)) {
                 (false, _) => ProducerLoad::Idle,
                 (true, false) => ProducerLoad::Normal,
@@ -150,6 +153,7 @@ impl MemberFlags {
             self.load != ProducerLoad::Idle,
             self.load == ProducerLoad::Overloaded,
             self.is_disk_full,
+            self.awaits_commits,
         ];
 
         let mut bits = self.unknown_bits;
@@ -266,7 +270,7 @@ mod tests {
         check(kind, [1, 0, 5, 0], member(none, ReportedLoss::Records { recovery_id: 5 }));
         check(kind, [0, 0, u64::MAX, 5], member(none, ReportedLoss::State { recovery_id: 5 }));
 
-        let flags: [fn(&mut MemberFlags); 9] = [
+        let flags: [fn(&mut MemberFlags); 10] = [
             |s| s.unknown_bits = 1,
             |s| s.accepts_snapshot = true,
             |s| s.needs_snapshot = true,
@@ -276,6 +280,7 @@ mod tests {
             |s| s.load = ProducerLoad::Normal,
             |s| s.unknown_bits = 128,
             |s| s.is_disk_full = true,
+            |s| s.awaits_commits = true,
         ];
         for (bit, set) in flags.into_iter().enumerate() {
             let mut status = none;

@@ -164,13 +164,7 @@ impl GroupEngine {
 
         // The leader must resume its heartbeats before this follower's election timeout expires. An
         // unsolicited response without the quiesced flag wakes it.
-        let raft = &self.raw_node.raft;
-        let mut message = Message::default();
-        message.set_msg_type(MessageType::MsgHeartbeatResponse);
-        message.from = raft.id;
-        message.to = raft.leader_id;
-        message.term = raft.term;
-        self.send(vec![message], out);
+        self.send_status_to_leader(out);
     }
 
     /// Wakes the followers of this failed leader with a last heartbeat that doesn't request

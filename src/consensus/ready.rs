@@ -229,6 +229,7 @@ impl GroupEngine {
             .collect::<Option<Vec<LogEntry>>>()
             .ok_or("a committed entry is no longer in memory")?;
 
+        self.commit_notice.record_commit(&entries);
         out.push(ConsensusOutput::Committed { group: self.group, entries, is_durable });
         self.applied = last;
         Ok(())

@@ -209,6 +209,7 @@ fn member_samples() -> NamedSamples<PeerMessage> {
         ("status/calm", status_with(|s| s.load = ProducerLoad::Normal)),
         ("status/strained", status_with(|s| s.load = ProducerLoad::Overloaded)),
         ("status/full-disk", status_with(|s| s.is_disk_full = true)),
+        ("status/awaits-commits", status_with(|s| s.awaits_commits = true)),
     ]
 }
 

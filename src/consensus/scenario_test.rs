@@ -10,13 +10,14 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use corelog_base::{Monotonic, NodeId, RaftMember, Random, Term};
+use corelog_base::{EntryKind, Monotonic, NodeId, RaftMember, Random, Term};
 use raft::prelude::MessageType;
 
 use crate::machine_test::{batch, describe_output};
 use crate::simulated_node_test::{GROUP, SimulatedNode, member, node_index_of};
 use crate::{
-    ConsensusInput, ConsensusLimits, ConsensusOutput, PeerMessage, StateLoss, TargetConfiguration,
+    CommitPolicy, ConsensusInput, ConsensusLimits, ConsensusOutput, PeerMessage, StateLoss,
+    TargetConfiguration,
 };
 
 const TICK: Duration = Duration::from_millis(50);
@@ -40,6 +41,8 @@ struct Scenario {
     stuck: Vec<usize>,
     /// The nodes whose disks are always one append behind.
     slow: Vec<usize>,
+    /// The nodes that report in each message that they await commits.
+    awaiting_commits: Vec<usize>,
     /// Whether the transcript shows each message as it arrives.
     shows_messages: bool,
     /// How many were sent.
@@ -61,6 +64,7 @@ impl Scenario {
             cut_links: Vec::new(),
             stuck: Vec::new(),
             slow: Vec::new(),
+            awaiting_commits: Vec::new(),
             shows_messages: true,
             messages_sent: 0,
             transcript: String::new(),
@@ -100,7 +104,8 @@ impl Scenario {
             }
 
             match output {
-                ConsensusOutput::Send { message, .. } => {
+                ConsensusOutput::Send { mut message, .. } => {
+                    message.set_awaits_commits(|| self.awaiting_commits.contains(&node_index));
                     self.messages_sent += 1;
                     self.network.push_back((node_index, message));
                 }
@@ -207,13 +212,31 @@ impl Scenario {
             self.nodes[node_index].next_offset = base_offset.plus(1);
             inputs.push(ConsensusInput::Propose {
                 group: GROUP,
-                kind: corelog_base::EntryKind::Batch,
+                kind: EntryKind::Batch,
                 base_offset,
                 data: batch(base_offset.0, 1),
             });
         }
 
         self.step(node_index, inputs);
+    }
+
+    fn propose_without_offset(&mut self, node_index: usize, kind: EntryKind) {
+        let base_offset = self.nodes[node_index].next_offset;
+        let data = base_offset.0.to_le_bytes().to_vec().into();
+        let input = ConsensusInput::Propose { group: GROUP, kind, base_offset, data };
+        self.step(node_index, vec![input]);
+    }
+
+    fn defer_commits(&mut self) {
+        for node in &mut self.nodes {
+            node.consensus.set_commit_policy(CommitPolicy::Deferred);
+        }
+    }
+
+    fn add_reader(&mut self, node_index: usize) {
+        self.awaiting_commits.push(node_index);
+        self.step(node_index, vec![ConsensusInput::RequestCommit { group: GROUP }]);
     }
 
     /// Runs one line of a scenario. The first argument is a node number, unless the command
@@ -266,6 +289,14 @@ impl Scenario {
             "discard-log" => self.discard_log(node_index),
             "corrupt" => self.mark_corrupt(node_index),
             "campaign" => step(ConsensusInput::Campaign { group }),
+            // Raises all running nodes to feature level 10.
+            "defer-commits" => self.defer_commits(),
+            // The member gets a reader, or loses its last one.
+            "reader" => self.add_reader(node_index),
+            "no-reader" => self.awaiting_commits.retain(|awaiting| *awaiting != node_index),
+            // Proposes an entry as tiering and mirrors do, or as retention does.
+            "control" => self.propose_without_offset(node_index, EntryKind::Control),
+            "log-start" => self.propose_without_offset(node_index, EntryKind::LogStart),
             "propose" => self.propose(node_index, number(2) as usize),
             "transfer" => step(ConsensusInput::TransferLeadership { group, to: number(2) }),
             "resign" => step(ConsensusInput::ResignAll),
@@ -460,6 +491,9 @@ fn describe_message(message: &PeerMessage) -> String {
         }
         (u64::MAX, false) => text += ", has lost votes too",
         (_, false) => text += ", has lost entries",
+    }
+    if message.member_piggyback().is_some_and(|member| member.status.awaits_commits) {
+        text += ", awaits commits";
     }
     text
 }

@@ -8,6 +8,7 @@
 //!   one does.
 //! - Several appends are flushed as one frame, catch-up reads fail, and the log is compacted.
 //! - Leaders transfer their leadership, or resign.
+//! - Followers request commits at random, and some nodes don't defer them.
 //! - Nodes are reported as unreachable or reachable, whether they are or not.
 //! - In some runs the members change meanwhile: see `reconfiguration_test.rs`.
 //!
@@ -27,7 +28,7 @@ use crate::reconfiguration_test::SimulatedMetadata;
 use crate::simulated_node_test::{
     GROUP, SimulatedDisk, SimulatedNode, member, node_index_of, node_of,
 };
-use crate::{ConsensusInput, ConsensusOutput, PeerMessage, RaftRole, StateLoss};
+use crate::{CommitPolicy, ConsensusInput, ConsensusOutput, PeerMessage, RaftRole, StateLoss};
 
 /// The number of turns with faults in each run.
 const FAULT_TURNS: u64 = 3_000;
@@ -115,6 +116,10 @@ impl Simulation {
     pub(crate) fn start(&mut self, node_index: usize) {
         let voters = self.metadata.replicas.clone();
         let out = self.nodes[node_index].start(&voters, &mut self.random);
+        // The nodes of a cluster learn of a new feature level at different times.
+        if self.random.chance(750) {
+            self.nodes[node_index].consensus.set_commit_policy(CommitPolicy::Deferred);
+        }
         self.handle_outputs(node_index, out);
     }
 
@@ -138,7 +143,10 @@ impl Simulation {
                 | ConsensusOutput::InstallSnapshot { .. } => {
                     unreachable!("the node handles these itself")
                 }
-                ConsensusOutput::Send { message, .. } => self.send(&message),
+                ConsensusOutput::Send { mut message, .. } => {
+                    message.set_awaits_commits(|| self.random.chance(200));
+                    self.send(&message)
+                }
                 ConsensusOutput::Committed { entries, .. } => {
                     self.check_committed(node_index, entries)
                 }
@@ -360,7 +368,8 @@ impl Simulation {
             _ if !up && !self.metadata.is_assigned(self.nodes[node_index].id) => self.deliver(),
             12 if up => self.inject_random_event(node_index),
             13..15 if up => self.settle_and_compact(node_index),
-            15..25 if up => self.complete_read(node_index),
+            15 if up => self.step(node_index, vec![ConsensusInput::RequestAllCommits]),
+            16..25 if up => self.complete_read(node_index),
             25..60 if up => self.step(node_index, vec![ConsensusInput::Tick]),
             // Propose less often. A leader that waits for no other voter would otherwise always
             // stay ahead of its learners.

@@ -139,6 +139,10 @@ impl ReplicaEnv for CoreEnv {
         self.log.compacted_end(group)
     }
 
+    fn log_end(&self, group: GroupId) -> Offset {
+        self.log.last_position(group).map_or(Offset(0), |last| last.next_offset)
+    }
+
     fn settled_end(&self, group: GroupId) -> Offset {
         self.log.settled_end(group)
     }

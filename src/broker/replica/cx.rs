@@ -70,6 +70,8 @@ pub(crate) trait ReplicaEnv {
     fn intact_closed_end(&self, group: GroupId, limit: Offset) -> Option<Offset>;
     /// Returns the offset after the compacted segments.
     fn compacted_end(&self, group: GroupId) -> Offset;
+    /// Returns the offset after the last entry, whether or not that is committed.
+    fn log_end(&self, group: GroupId) -> Offset;
     /// Returns the offset below which all records are in segments.
     fn settled_end(&self, group: GroupId) -> Offset;
     /// Returns the size of the segments that end at or below `offset`.

@@ -1,6 +1,6 @@
 //! The state of one partition's local replica, on the core that owns it.
 
-use corelog_base::{GroupId, GroupTableKey, IdMap, LogIndex, NodeId, Offset};
+use corelog_base::{GroupId, GroupTableKey, IdMap, LogIndex, Monotonic, NodeId, Offset};
 use corelog_cluster::TopicSettings;
 use corelog_partition::Partition;
 
@@ -63,6 +63,8 @@ pub(crate) struct Replica {
     pub(super) pending_trims: Vec<PendingTrim>,
     /// The watches of the consumers that have read to the end. `None` before the first.
     pub(super) watches: Option<Box<PartitionWatches>>,
+    /// The time of the last fetch that this replica served as a follower, while that is recent.
+    pub(super) last_follower_read: Option<Monotonic>,
     /// The size of all batches that have committed since the replica was opened.
     pub(super) committed_bytes: u64,
     /// Whether a leader transfer is in progress, during which new batches are held.
@@ -117,6 +119,7 @@ impl Replica {
             batches: PendingBatches::default(),
             pending_trims: Vec::new(),
             watches: None,
+            last_follower_read: None,
             committed_bytes: 0,
             is_transferring: false,
             coordinator_instance: None,
@@ -181,7 +184,7 @@ impl Replica {
     }
 
     /// Returns whether the replica follows a known leader.
-    pub(super) fn is_follower(&self) -> bool {
+    pub(crate) fn is_follower(&self) -> bool {
         self.partition.leading_epoch().is_none() && self.leadership.leader.is_some()
     }
 

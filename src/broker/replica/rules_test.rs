@@ -149,6 +149,12 @@ fn a_follower_serves_records_below_its_high_watermark() {
     assert_eq!(later, Err(Error::OffsetNotAvailable));
     let fenced = fetch(FetchSource::AnyReplica, 0, Some(1));
     assert_eq!(fenced, Err(Error::EpochFenced));
+
+    // A fetch waits for records that lack only their commit.
+    harness.env.log_end.set(Offset(2));
+    assert_eq!(fetch(FetchSource::AnyReplica, 2, None), Ok(Offset(1)));
+    assert_eq!(fetch(FetchSource::AnyReplica, 3, None), Err(Error::OffsetNotAvailable));
+    assert_eq!(*harness.env.reads.borrow(), [Offset(0)]);
 }
 
 #[test]

@@ -40,6 +40,7 @@ pub(super) struct MockEnv {
     /// The time by which both clocks have advanced.
     pub(super) elapsed: Cell<Duration>,
     pub(super) committed: Cell<LogIndex>,
+    pub(super) log_end: Cell<Offset>,
     pub(super) flushed_start: Cell<Offset>,
     /// The first offset of each read so far.
     pub(super) reads: RefCell<Vec<Offset>>,
@@ -151,6 +152,10 @@ impl ReplicaEnv for MockEnv {
 
     fn is_disk_space_low(&self) -> bool {
         false
+    }
+
+    fn log_end(&self, _group: GroupId) -> Offset {
+        self.log_end.get()
     }
 
     fn settled_end(&self, _group: GroupId) -> Offset {

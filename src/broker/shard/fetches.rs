@@ -5,7 +5,7 @@ use corelog_tier::TierCache;
 
 use super::shard::Shard;
 use crate::api::items::FetchItem;
-use crate::api::{FetchedPartition, Isolation, RecordLocation};
+use crate::api::{FetchSource, FetchedPartition, Isolation, RecordLocation};
 use crate::replica::core_env::CoreEnv;
 use crate::replica::{PartitionReadOptions, ReplicaReader};
 use crate::step::effects::Effects;
@@ -29,6 +29,10 @@ impl Shard {
     ) {
         let mut parts = Vec::with_capacity(request.reads.len());
         for read in &request.reads {
+            if request.source == FetchSource::AnyReplica {
+                self.record_follower_read(read.item.group, effects);
+            }
+
             let options = PartitionReadOptions {
                 source: request.source,
                 isolation: request.isolation,

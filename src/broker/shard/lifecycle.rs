@@ -124,6 +124,7 @@ impl Shard {
                     self.coordinators.note_policy_change();
                 }
                 self.image = Arc::clone(image);
+                self.update_commit_policy();
                 self.leaders.route_changes().notify();
 
                 for (topic, name) in &delta.deleted_topics {

@@ -39,7 +39,11 @@ impl Shard {
                     // Give up all leaderships, because other nodes may have working disks.
                     effects.consensus_inputs.push(ConsensusInput::ResignAll);
                 }
-                LogEvent::Pressure(true) | LogEvent::Settled { .. } => {}
+                LogEvent::Settled { .. } => {}
+                // The followers' entries may be committed already, and could then be settled.
+                LogEvent::Pressure(true) => {
+                    effects.consensus_inputs.push(ConsensusInput::RequestAllCommits)
+                }
                 LogEvent::Pressure(false) => self.release_blocked(effects),
                 LogEvent::Corrupt { group, range } | LogEvent::Unreadable { group, range }
                     if blocks::has_remote_voters(&self.view(), group) =>

@@ -20,6 +20,7 @@
 mod access;
 mod checkpoints;
 mod clocks;
+mod commit_requests;
 mod fetches;
 mod full_disk;
 mod lifecycle;

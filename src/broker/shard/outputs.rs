@@ -48,8 +48,9 @@ impl Shard {
                 self.append_to_log(group, entries, hard_state, effects)
             }
             ConsensusOutput::Send { to, mut message } => {
-                // Consensus tracks neither the disk nor the load from producers.
+                // Consensus tracks neither the disk, nor readers, nor the load from producers.
                 self.add_disk_state(&mut message);
+                self.add_commit_request(&mut message);
                 let message = self.replication.with_producer_load(message);
                 effects.raft_messages.push((to, message));
             }

@@ -77,6 +77,11 @@ impl Log {
         self.with(|state| state.unsettled_bytes_free())
     }
 
+    /// Returns whether producers wait for memory, or little of that budget is free.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.with(|state| state.is_short_of_memory())
+    }
+
     /// Returns whether a follower has memory for entries that follow the index `after`. If not, its
     /// leader sends them again.
     ///

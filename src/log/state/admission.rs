@@ -266,6 +266,12 @@ impl LogState {
         !self.events.is_empty()
     }
 
+    /// Returns whether producers wait for memory, or too little is free to wake them if they did.
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        let relief_bytes = self.options.unsettled_bytes_max / PRESSURE_RELIEF_DIVISOR;
+        self.memory.has_pressure || self.unsettled_bytes_free() < relief_bytes
+    }
+
     /// Returns how much of the budget for unsettled entries is free.
     pub(crate) fn unsettled_bytes_free(&self) -> u64 {
         let budget = self.options.unsettled_bytes_max;

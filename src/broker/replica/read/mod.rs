@@ -3,6 +3,7 @@
 //! This part owns the watches. It never changes the partition, and returns a plan for each read
 //! that needs the disk.
 
+mod follower_reads;
 mod reader;
 mod watches;
 #[cfg(test)]

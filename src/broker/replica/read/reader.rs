@@ -95,7 +95,12 @@ impl ReplicaReader<'_> {
 
         if is_follower_read && item.offset > end {
             // The follower may lag. Only the leader can decide that the offset is out of range.
-            return Err(Error::OffsetNotAvailable);
+            if item.offset > self.env.log_end(item.group) {
+                return Err(Error::OffsetNotAvailable);
+            }
+            // Only the commit index is missing, which a follower with readers gets promptly. An
+            // error would make the client back off, and return to the leader.
+            return Ok(PartitionRead::Done(Ok(fetched)));
         }
         // A consumer that comes from the source may be ahead of its mirror, and waits.
         let is_beyond_end =

@@ -3,6 +3,7 @@
 mod addresses;
 mod checkpoints;
 mod clocks;
+mod commit_index;
 mod copied_directories;
 mod forming;
 mod full_disk;
