@@ -127,7 +127,7 @@ fn a_disk_that_hangs_stops_neither_sockets_nor_timers() {
 }
 
 #[test]
-fn a_removed_file_is_closed_by_a_disk_thread() {
+fn a_removed_file_is_closed_by_the_blocking_thread() {
     let dir = real_host::scratch_dir();
     let path = dir.path().join("removed");
     parked().run(1, move |rt| {
@@ -138,11 +138,12 @@ fn a_removed_file_is_closed_by_a_disk_thread() {
             let lock_probe = std::fs::File::open(&path).unwrap();
             rt.remove_file(&path).await.unwrap();
 
-            let writes = block_all_threads(&backend(&rt).0.reactor().disk.writes);
+            let (release, released) = flume::bounded::<()>(0);
+            let _blocker = rt.compute(move || released.recv());
             drop(file);
             assert!(lock_probe.try_lock().is_err());
 
-            drop(writes);
+            drop(release);
             lock_probe.lock().unwrap();
         }
     });
