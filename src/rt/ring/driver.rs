@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use io_uring::{opcode, types};
 
+use super::ops::SpareSends;
 use super::slot::{
     MultishotAccept, OneShotOp, OpCompletion, OpId, OpKind, OpMemory, WAKE_USER_DATA,
 };
@@ -33,6 +34,7 @@ pub(crate) struct RingDriver {
     state: RefCell<RingState>,
     /// An empty vector that each reap reuses, so that waking allocates nothing.
     waker_buffer: RefCell<Vec<Waker>>,
+    pub(super) spare_sends: SpareSends,
 }
 
 /// The descriptors with which other threads wake a core that is parked in its ring.
@@ -56,6 +58,7 @@ impl RingDriver {
         Ok(Rc::new(Self {
             state: RefCell::new(RingState::new()?),
             waker_buffer: RefCell::new(Vec::new()),
+            spare_sends: SpareSends::default(),
         }))
     }
 

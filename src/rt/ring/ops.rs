@@ -3,6 +3,7 @@
 
 #![allow(unsafe_code)]
 
+use std::cell::RefCell;
 use std::io;
 use std::mem::zeroed;
 use std::net::SocketAddr;
@@ -28,6 +29,10 @@ const OPERATION_BYTES_MAX: usize = 1 << 30;
 const POLL_FIRST: u16 = 1;
 /// The most slices in one gathered send (IOV_MAX).
 const SLICES_MAX: usize = 1024;
+/// The most finished sends whose memory a core keeps. One turn starts about this many at most.
+const SPARE_SENDS_MAX: usize = 64;
+/// The number of slices for which a finished send keeps its memory, which is 1 KiB.
+const SPARE_SLICES_MAX: usize = 64;
 
 /// Converts a completion's result, which is a count or a negated error number.
 fn to_io_result(result: i32) -> io::Result<u32> {
@@ -282,13 +287,41 @@ impl VectoredSend {
     }
 }
 
+/// The memory of a core's finished sends, which later sends reuse. It holds none of their bytes.
+#[derive(Default)]
+#[expect(clippy::vec_box, reason = "the boxes are what is reused")]
+pub(super) struct SpareSends(RefCell<Vec<Box<VectoredSend>>>);
+
+impl SpareSends {
+    /// Returns a send of `parts`, in spare memory if there is any.
+    fn take(&self, parts: Vec<Bytes>) -> Box<VectoredSend> {
+        let Some(mut message) = self.0.borrow_mut().pop() else {
+            return Box::new(VectoredSend::new(parts));
+        };
+        message.parts = SendParts::new(parts);
+        message
+    }
+
+    /// Releases the buffers of a send that the kernel has finished, and keeps its memory.
+    fn recycle(&self, mut message: Box<VectoredSend>) {
+        message.parts = SendParts::new(Vec::new());
+        message.slices.clear();
+        message.slices.shrink_to(SPARE_SLICES_MAX);
+
+        let mut spares = self.0.borrow_mut();
+        if spares.len() < SPARE_SENDS_MAX {
+            spares.push(message);
+        }
+    }
+}
+
 /// Sends all parts in order. A partial send is resumed after its last byte.
 pub(super) async fn send(
     driver: &Rc<RingDriver>,
     socket: &Rc<OwnedFd>,
     parts: Vec<Bytes>,
 ) -> io::Result<()> {
-    let mut message = Box::new(VectoredSend::new(parts));
+    let mut message = driver.spare_sends.take(parts);
     while message.prepare_next() {
         // With MSG_WAITALL, the kernel itself resumes most partial sends.
         let entry = opcode::SendMsg::new(types::Fd(socket.as_raw_fd()), &raw const message.header)
@@ -313,6 +346,7 @@ pub(super) async fn send(
         }
     }
 
+    driver.spare_sends.recycle(message);
     Ok(())
 }
 
@@ -335,6 +369,32 @@ pub(super) async fn connect(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_finished_send_releases_its_bytes_and_leaves_its_memory_to_the_next() {
+        let spares = SpareSends::default();
+        let bytes = Bytes::from(vec![7; 10]);
+        let mut first = spares.take(vec![bytes.clone(); SLICES_MAX]);
+        assert!(first.prepare_next());
+        first.parts.advance(10 * SLICES_MAX);
+        let address = &raw const *first;
+        spares.recycle(first);
+        assert!(bytes.is_unique());
+
+        let mut second = spares.take(vec![Bytes::from_static(b"abc")]);
+        assert_eq!(&raw const *second, address);
+        assert_eq!(second.slices.capacity(), SPARE_SLICES_MAX);
+        assert!(second.prepare_next());
+        assert_eq!((second.header.msg_iovlen, second.slices[0].iov_len), (1, 3));
+    }
+
+    #[test]
+    fn a_burst_of_sends_leaves_a_bounded_number_of_spares() {
+        let spares = SpareSends::default();
+        let burst = Vec::from_iter((0..2 * SPARE_SENDS_MAX).map(|_| spares.take(Vec::new())));
+        burst.into_iter().for_each(|message| spares.recycle(message));
+        assert_eq!(spares.0.borrow().len(), SPARE_SENDS_MAX);
+    }
 
     #[test]
     fn many_parts_go_in_rounds() {
