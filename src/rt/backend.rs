@@ -27,6 +27,10 @@ pub trait RuntimeBackend: Clone + 'static {
     /// Returns the id of this core.
     fn core(&self) -> CoreId;
     fn now(&self) -> Monotonic;
+    /// Returns the core's latest reading of the monotonic clock. A new reading is always right.
+    fn turn_time(&self) -> Monotonic {
+        self.now()
+    }
     /// Returns the wall-clock time.
     fn wall(&self) -> TimestampMs;
     /// Returns how long this core has worked since its start, without idle time.
@@ -42,6 +46,9 @@ pub trait RuntimeBackend: Clone + 'static {
 
     fn spawn(&self, task: Boxed<()>);
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
+    fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
+        self.sleep(deadline.since(self.now()))
+    }
     fn yield_now(&self) -> impl Future<Output = ()> + 'static;
 
     /// Opens a file for direct I/O.

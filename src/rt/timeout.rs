@@ -1,11 +1,12 @@
 //! Timeouts for futures.
 
 use std::future::{Future, poll_fn};
-use std::pin::pin;
-use std::task::Poll;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use futures_lite::future::poll_once;
 
 use crate::Runtime;
 
@@ -21,26 +22,32 @@ pub async fn timeout<F: Future>(
 ) -> Result<F::Output, Elapsed> {
     let mut future = pin!(future);
     let mut sleep = pin!(rt.sleep(limit));
-    poll_fn(|cx| {
-        if let Poll::Ready(output) = future.as_mut().poll(cx) {
-            return Poll::Ready(Ok(output));
-        }
-        sleep.as_mut().poll(cx).map(|()| Err(Elapsed))
-    })
-    .await
+    poll_fn(|cx| poll_with_timer(future.as_mut(), sleep.as_mut(), cx)).await
 }
 
-/// Awaits a future until `deadline`. A future that is ready at once costs no timer and no clock
-/// reading.
+/// Awaits a future until `deadline`, without reading the clock. A future that is ready at once
+/// costs no timer.
 pub async fn timeout_at<F: Future + Unpin>(
     rt: &Runtime,
     deadline: Monotonic,
     mut future: F,
 ) -> Result<F::Output, Elapsed> {
-    if let Poll::Ready(output) =
-        poll_fn(|cx| Poll::Ready(std::pin::Pin::new(&mut future).poll(cx))).await
-    {
+    if let Some(output) = poll_once(&mut future).await {
         return Ok(output);
     }
-    timeout(rt, deadline.since(rt.now()), future).await
+
+    let mut sleep = pin!(rt.sleep_until(deadline));
+    poll_fn(|cx| poll_with_timer(Pin::new(&mut future), sleep.as_mut(), cx)).await
+}
+
+/// Polls a future, and then its timer. So a future that is ready wins over an expired timer.
+fn poll_with_timer<F: Future>(
+    future: Pin<&mut F>,
+    sleep: Pin<&mut impl Future<Output = ()>>,
+    cx: &mut Context<'_>,
+) -> Poll<Result<F::Output, Elapsed>> {
+    if let Poll::Ready(output) = future.poll(cx) {
+        return Poll::Ready(Ok(output));
+    }
+    sleep.poll(cx).map(|()| Err(Elapsed))
 }

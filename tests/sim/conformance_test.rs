@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::future::Future;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use corelog_base::CoreId;
 use corelog_rt::Runtime;
@@ -73,4 +74,23 @@ fn exhausted_descriptors_are_an_error() {
 #[test]
 fn wakers_outlive_their_core() {
     conformance::wakers_outlive_their_core(&Simulated(7));
+}
+
+#[test]
+fn the_turn_time_lags_behind_work_and_is_not_counted_as_a_read() {
+    const WORK: Duration = Duration::from_millis(20);
+
+    Simulated(7).run(1, |rt| async move {
+        let start = rt.turn_time();
+        rt.sim().spend(WORK);
+        assert_eq!(rt.turn_time(), start);
+
+        rt.sleep_until(start + 2 * WORK).await;
+        assert_eq!(rt.host().work().clock_reads, 0);
+
+        rt.sim().spend(WORK);
+        assert!(rt.now() >= start + 3 * WORK);
+        rt.sleep(WORK).await;
+        assert_eq!(rt.host().work().clock_reads, 2);
+    });
 }

@@ -45,6 +45,12 @@ impl Sim {
         self.0.with(|world| world.now)
     }
 
+    /// Lets `duration` pass within the current poll, as if the task had computed for so long. The
+    /// [turn time](corelog_rt::Runtime::turn_time) of its core stays behind.
+    pub fn spend(&self, duration: Duration) {
+        self.0.with(|world| world.now = world.now + duration);
+    }
+
     /// Returns a handle that reports when and on which host the current task runs.
     pub fn poll_tracker(&self) -> PollTracker {
         self.0.with(|world| world.poll_tracker.clone())
@@ -148,6 +154,7 @@ impl Sim {
         let outcome = poll();
 
         self.0.with(|world| {
+            world.polled_core = None;
             let work = &mut world.host(host).work;
             work.polls += 1;
             work.allocations += allocation_count() - allocations_before;

@@ -88,6 +88,16 @@ impl SimRuntime {
         (0..host_count).find(|host| address.ip() == host_address(*host))
     }
 
+    /// Returns a timer that expires once the host's clock has advanced by `duration`.
+    fn start_timer(&self, duration: Duration) -> Sleep {
+        let clock = self.sim.0.with(|world| {
+            world.host(self.host).work.timers += 1;
+            world.host(self.host).clock
+        });
+        let duration = clock.map_or(duration, |clock| clock.time_for(duration));
+        Sleep::new(&self.sim, self.core_index, duration)
+    }
+
     /// Submits a disk request whose reply carries no data.
     #[track_caller]
     fn submit_unit(self, request: DiskRequest) -> impl Future<Output = io::Result<()>> + 'static {
@@ -170,8 +180,17 @@ impl RuntimeBackend for SimRuntime {
     fn now(&self) -> Monotonic {
         self.sim.0.with(|world| {
             world.host(self.host).work.clock_reads += 1;
-            let clock = world.host(self.host).clock;
-            clock.map_or(world.now, |clock| clock.read(world.now))
+            world.read_clock(self.core_index)
+        })
+    }
+
+    fn turn_time(&self) -> Monotonic {
+        self.sim.0.with(|world| {
+            // A test may call into a core from outside, while that core is in no turn.
+            if world.polled_core != Some(self.core_index) {
+                return world.read_clock(self.core_index);
+            }
+            world.cores[self.core_index].turn_time
         })
     }
 
@@ -199,12 +218,14 @@ impl RuntimeBackend for SimRuntime {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
-        let clock = self.sim.0.with(|world| {
-            world.host(self.host).work.timers += 1;
-            world.host(self.host).clock
-        });
-        let duration = clock.map_or(duration, |clock| clock.time_for(duration));
-        Sleep::new(&self.sim, duration)
+        // A real core reads its clock to turn the duration into a deadline.
+        self.now();
+        self.start_timer(duration)
+    }
+
+    fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
+        let now = self.sim.0.with(|world| world.host_time(self.host));
+        self.start_timer(deadline.since(now))
     }
 
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {

@@ -40,14 +40,16 @@ impl HostClock {
 /// A future that completes at a simulated deadline. Dropping it cancels its timer.
 pub(crate) struct Sleep {
     sim: Sim,
+    /// The index of the core that has created the timer.
+    core_index: usize,
     deadline: Monotonic,
     /// The scheduled wake-up, if any.
     event: Option<EventKey>,
 }
 
 impl Sleep {
-    pub(crate) fn new(sim: &Sim, duration: Duration) -> Self {
-        Self { sim: sim.clone(), deadline: sim.now() + duration, event: None }
+    pub(crate) fn new(sim: &Sim, core_index: usize, duration: Duration) -> Self {
+        Self { sim: sim.clone(), core_index, deadline: sim.now() + duration, event: None }
     }
 
     /// Removes the scheduled wake-up, if any.
@@ -69,6 +71,8 @@ impl Future for Sleep {
         let waker = cx.waker().clone();
         let event = self.sim.0.with(|world| {
             if world.now >= deadline {
+                // A real timer expires only after its core has read the clock.
+                world.read_clock(self.core_index);
                 return None;
             }
 

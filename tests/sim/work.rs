@@ -5,7 +5,8 @@
 pub struct HostWork {
     pub spawned_tasks: u64,
     pub polls: u64,
-    /// The reads of the monotonic clock and of the wall clock.
+    /// The reads of the monotonic clock and of the wall clock, with the one that starts a sleep for
+    /// a duration. Uses of the turn time, and the executor's own reads, don't count.
     pub clock_reads: u64,
     /// The sleeps and timeouts that were created, whether or not they had to wait.
     pub timers: u64,

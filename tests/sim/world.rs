@@ -108,6 +108,9 @@ impl Wake for TaskWaker {
 ///
 /// A core polls its ready tasks in rounds: each once in random order, and then those that were
 /// woken meanwhile. A task that yields skips a round, so that all other ready tasks run first.
+///
+/// A real core runs the same rounds in the order of the wake-ups, and looks for I/O and timers only
+/// after some of them. Here those can arrive before any poll.
 #[derive(Default)]
 pub(crate) struct SimCore {
     pub(crate) host: usize,
@@ -125,6 +128,8 @@ pub(crate) struct SimCore {
     /// The tasks that yielded in the previous round. They are woken when the next round begins.
     yields_due: Vec<Waker>,
     stalled_until: Monotonic,
+    /// The host's clock at the start of this round, or at a later reading on this core.
+    pub(crate) turn_time: Monotonic,
 }
 
 impl SimCore {
@@ -187,6 +192,8 @@ pub(crate) struct World {
     /// The id most recently assigned to a disk operation or a listening socket.
     pub(crate) last_io_id: u64,
     pub(crate) poll_tracker: PollTracker,
+    /// The index of the core whose task is being polled.
+    pub(crate) polled_core: Option<usize>,
     /// Returns the number of allocations on this thread so far.
     pub(crate) allocation_count: fn() -> u64,
     woken: WakeQueue,
@@ -221,6 +228,7 @@ impl World {
             name_server: NameServer::default(),
             last_io_id: 0,
             poll_tracker: PollTracker::default(),
+            polled_core: None,
             allocation_count: || 0,
             woken: WakeQueue::default(),
         }
@@ -256,6 +264,18 @@ impl World {
 
     pub(crate) fn host(&mut self, host: usize) -> &mut HostState {
         &mut self.hosts[host]
+    }
+
+    /// Returns what the monotonic clock of a host shows.
+    pub(crate) fn host_time(&self, host: usize) -> Monotonic {
+        self.hosts[host].clock.map_or(self.now, |clock| clock.read(self.now))
+    }
+
+    /// Reads the monotonic clock on a core, and keeps the reading as that core's turn time.
+    pub(crate) fn read_clock(&mut self, core_index: usize) -> Monotonic {
+        let now = self.host_time(self.cores[core_index].host);
+        self.cores[core_index].turn_time = now;
+        now
     }
 
     /// Schedules `event` to fire after `delay`. Returns the key with which it can be cancelled.
@@ -426,8 +446,10 @@ impl World {
             return None;
         }
 
-        let core = &mut self.cores[core_index];
-        if core.current_round.is_empty() {
+        if self.cores[core_index].current_round.is_empty() {
+            self.read_clock(core_index);
+
+            let core = &mut self.cores[core_index];
             for waker in core.yields_due.drain(..) {
                 waker.wake();
             }
@@ -441,11 +463,12 @@ impl World {
             }
         }
 
-        let task = core.current_round.pop()?;
+        let task = self.cores[core_index].current_round.pop()?;
         let cell = self.tasks.get_mut(&task)?;
         let future = cell.future.take()?;
         let waker = Arc::clone(&cell.waker);
 
+        self.polled_core = Some(core_index);
         self.poll_tracker.set(self.now, self.cores[core_index].host);
         self.trace(task ^ self.now.0.rotate_left(20));
         Some(NextStep::Poll { task, future, waker })

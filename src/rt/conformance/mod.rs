@@ -60,6 +60,7 @@ macro_rules! conformance_tests {
             spawning_polls_nothing
             yielding_lets_every_other_task_run
             sleeps_end_in_order_and_never_early
+            a_deadline_is_reached_on_both_clocks
             dropped_sleeps_leave_nothing
             a_busy_core_starves_neither_timers_nor_sockets_nor_files
             shutdown_drops_every_task

@@ -1,7 +1,7 @@
 //! Cases for tasks, timers, fairness and shutdown.
 
 use std::cell::{Cell, RefCell};
-use std::future::pending;
+use std::future::{pending, ready};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{
     Harness, SharedCounter, WAIT_TIMEOUT, connected_pair, loopback, receive, spawn_joinable,
     wait_until, with_timeout,
 };
-use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeout};
+use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeout, timeout_at};
 
 pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
     const TASKS: usize = 100;
@@ -84,6 +84,25 @@ pub(crate) fn sleeps_end_in_order_and_never_early<H: Harness>(harness: &H) {
             with_timeout(&rt, task).await;
         }
         assert_eq!(*ended.borrow(), [0, 20, 20, 40, 60]);
+    });
+}
+
+pub(crate) fn a_deadline_is_reached_on_both_clocks<H: Harness>(harness: &H) {
+    harness.run(1, |rt| async move {
+        for ms in [0, 1, 20] {
+            let deadline = rt.turn_time() + Duration::from_millis(ms);
+            with_timeout(&rt, rt.sleep_until(deadline)).await;
+            let turn_time = rt.turn_time();
+            assert!(turn_time >= deadline, "woken early");
+
+            let now = rt.now();
+            assert!(turn_time <= now && now <= rt.turn_time(), "the time has gone back");
+        }
+
+        let deadline = rt.now() + Duration::from_millis(5);
+        assert_eq!(timeout_at(&rt, deadline, pending::<()>()).await, Err(Elapsed));
+        assert!(rt.turn_time() >= deadline);
+        assert_eq!(timeout_at(&rt, deadline, ready(5)).await, Ok(5));
     });
 }
 

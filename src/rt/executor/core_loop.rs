@@ -29,6 +29,9 @@ use crate::{RuntimeOptions, sys};
 /// The most tasks that run between two polls of the reactor and the timers, so that busy tasks
 /// starve neither.
 const TASKS_PER_TURN_MAX: usize = 64;
+/// The age of a turn after which it starts no further round. Tasks that wake each other thus delay
+/// I/O and timers by no more than the time slice of a request.
+const TURN_TIME_MAX: Duration = Duration::from_micros(200);
 /// The longest time that a core parks, so a live core has a heartbeat at least this often. In tests
 /// only a wake-up ends a park, so that a lost wake-up is noticed.
 const PARK_TIMEOUT_MAX: Duration =
@@ -42,6 +45,8 @@ pub(crate) struct ExecutorCore<R: Reactor> {
     remote: Arc<RemoteQueue<R>>,
     reactor: Rc<R>,
     timers: Timers,
+    /// The latest reading of the monotonic clock on this core.
+    turn_time: Cell<Monotonic>,
     /// The thread for blocking file operations and CPU-heavy work.
     blocking_thread: BlockingThread,
     /// The thread that opens existing files. A producer may wait for an open, and a deletion may
@@ -101,6 +106,7 @@ impl<R: Reactor> ExecutorCore<R> {
             remote: Arc::new(RemoteQueue::new(unparker)),
             reactor,
             timers: Timers::default(),
+            turn_time: Cell::new(sys::monotonic()),
             blocking_thread,
             opener_thread,
             random: RefCell::new(Random::new(entropy())),
@@ -136,6 +142,18 @@ impl<R: Reactor> ExecutorCore<R> {
     /// Returns the thread that opens existing files.
     pub(super) fn opener_thread(&self) -> &BlockingThread {
         &self.opener_thread
+    }
+
+    /// Reads the monotonic clock, and keeps the reading for [`Self::turn_time`].
+    pub(super) fn read_clock(&self) -> Monotonic {
+        let now = sys::monotonic();
+        self.turn_time.set(now);
+        now
+    }
+
+    /// Returns the latest reading of the monotonic clock. Each round of tasks begins with one.
+    pub(super) fn turn_time(&self) -> Monotonic {
+        self.turn_time.get()
     }
 
     /// Returns how long this core has worked. For a core that parks, this is its CPU time. A
@@ -208,38 +226,66 @@ impl<R: Reactor> ExecutorCore<R> {
             ended_flag.set(true);
         }));
 
+        self.read_clock();
         loop {
             heartbeat.record_turn();
-            self.run_ready_tasks();
+            self.run_turn(&ended);
             if ended.get() {
                 break;
             }
             self.poll_or_park();
-            self.timers.fire_due(sys::monotonic);
+            self.timers.fire_due(self.read_clock());
         }
 
         self.shutdown();
     }
 
-    /// Runs the tasks that were ready at the start of the turn, in order and up to the turn's
-    /// limit.
-    fn run_ready_tasks(&self) {
+    /// Runs tasks in the order in which they were woken, in rounds: first those that were ready at
+    /// the start of the turn, then those that the first round has woken, and so on. The I/O of all
+    /// rounds then needs only one system call.
+    ///
+    /// The turn ends at its limits, and before a task that has yielded in it. No round starts once
+    /// the main task has `ended`.
+    fn run_turn(&self, ended: &Cell<bool>) {
         for _ in 0..TASKS_PER_TURN_MAX {
             let Some(task) = self.remote.pop() else { break };
             self.run_queue.borrow_mut().push_back(task);
         }
-
-        let count = self.run_queue.borrow().len().min(TASKS_PER_TURN_MAX);
         if self.options.spin {
-            self.track_busy_time(count);
+            self.track_busy_time(self.queued_task_count());
         }
 
-        for _ in 0..count {
-            let task = self.run_queue.borrow_mut().pop_front();
-            if let Some(task) = task {
-                task.run();
+        let turn_end = self.turn_time() + TURN_TIME_MAX;
+        let mut polls_left = TASKS_PER_TURN_MAX;
+        loop {
+            polls_left = self.run_round(polls_left);
+
+            let has_work = polls_left > 0 && self.queued_task_count() > 0 && !ended.get();
+            if !has_work || self.read_clock() >= turn_end {
+                return;
             }
         }
+    }
+
+    /// Runs the tasks that are queued now, but at most `polls_left`. Returns how many more the turn
+    /// may run.
+    fn run_round(&self, mut polls_left: usize) -> usize {
+        for _ in 0..self.queued_task_count().min(polls_left) {
+            let task = self.run_queue.borrow_mut().pop_front();
+            let was_woken_while_running = task.is_some_and(Runnable::run);
+            polls_left -= 1;
+
+            // Such a task has yielded, and is now the last in the queue. Only the tasks before it
+            // may still run, so that no task overtakes another.
+            if was_woken_while_running {
+                polls_left = polls_left.min(self.queued_task_count() - 1);
+            }
+        }
+        polls_left
+    }
+
+    fn queued_task_count(&self) -> usize {
+        self.run_queue.borrow().len()
     }
 
     /// Submits I/O, and wakes the tasks whose I/O is ready. If no task can run, it parks until an
@@ -323,7 +369,8 @@ impl<R: Reactor> Drop for TaskRegistration<R> {
     }
 }
 
-/// A future that completes at a deadline, using the core's timers.
+/// A future that completes at a deadline, using the core's timers. It never reads the clock: a
+/// deadline that passes during a turn may be noticed only after that turn.
 pub(super) struct Sleep<R: Reactor> {
     core: Rc<ExecutorCore<R>>,
     deadline: Monotonic,
@@ -333,13 +380,8 @@ pub(super) struct Sleep<R: Reactor> {
 }
 
 impl<R: Reactor> Sleep<R> {
-    pub(super) fn new(core: &Rc<ExecutorCore<R>>, duration: Duration) -> Self {
-        Self {
-            core: Rc::clone(core),
-            deadline: sys::monotonic() + duration,
-            timer_id: core.timers.allocate_id(),
-            waker: None,
-        }
+    pub(super) fn new(core: &Rc<ExecutorCore<R>>, deadline: Monotonic) -> Self {
+        Self { core: Rc::clone(core), deadline, timer_id: core.timers.allocate_id(), waker: None }
     }
 }
 
@@ -347,7 +389,7 @@ impl<R: Reactor> Future for Sleep<R> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if sys::monotonic() >= self.deadline {
+        if self.core.turn_time() >= self.deadline {
             return Poll::Ready(());
         }
 

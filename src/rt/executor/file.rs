@@ -104,7 +104,8 @@ impl<R: Reactor> DirectFile<R> {
 
         *retry_count += 1;
         // Boxed, so that this rare case doesn't enlarge the future of each operation.
-        Box::pin(Sleep::new(&self.0.core, BUSY_RETRY_DELAY)).await;
+        let core = &self.0.core;
+        Box::pin(Sleep::new(core, core.read_clock() + BUSY_RETRY_DELAY)).await;
         true
     }
 

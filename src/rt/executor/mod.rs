@@ -2,9 +2,9 @@
 //! [`Reactor`] each.
 //!
 //! A core is one thread with a queue of tasks (`core_loop`), timers, a reactor, and helper threads
-//! for blocking file operations. A turn runs the ready tasks, polls the reactor, and fires the
-//! timers that are due. An idle core parks in the reactor. Cores share only [`RemoteQueue`],
-//! through which other threads wake a core.
+//! for blocking file operations. A turn runs the ready tasks and those that they wake, polls the
+//! reactor once, and fires the timers that are due. An idle core parks in the reactor. Cores share
+//! only [`RemoteQueue`], through which other threads wake a core.
 //!
 //! The reactor is a type parameter, so a turn has no branch for the kind of runtime. Nothing here
 //! refers to io_uring or epoll.

@@ -93,7 +93,11 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
     }
 
     fn now(&self) -> Monotonic {
-        sys::monotonic()
+        self.0.read_clock()
+    }
+
+    fn turn_time(&self) -> Monotonic {
+        self.0.turn_time()
     }
 
     fn wall(&self) -> TimestampMs {
@@ -113,7 +117,11 @@ impl<R: Reactor> RuntimeBackend for Executor<R> {
     }
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
-        Sleep::new(&self.0, duration)
+        Sleep::new(&self.0, self.0.read_clock() + duration)
+    }
+
+    fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
+        Sleep::new(&self.0, deadline)
     }
 
     fn yield_now(&self) -> impl Future<Output = ()> + 'static {

@@ -45,11 +45,7 @@ impl Timers {
     }
 
     /// Wakes the tasks whose timers have expired, in order of deadline.
-    pub(super) fn fire_due(&self, now: impl FnOnce() -> Monotonic) {
-        if self.waiting.borrow().is_empty() {
-            return;
-        }
-        let now = now();
+    pub(super) fn fire_due(&self, now: Monotonic) {
         while let Some(waker) = self.take_due(now) {
             waker.wake();
         }
@@ -83,12 +79,12 @@ mod tests {
             timers.cancel(Monotonic(n), n);
         }
 
-        timers.fire_due(|| Monotonic(500));
+        timers.fire_due(Monotonic(500));
         assert_eq!(timers.waiting.borrow().len(), 49);
         let next = timers.until_next(|| Monotonic(500));
         assert_eq!(next, Some(Duration::from_nanos(10)));
 
-        timers.fire_due(|| Monotonic(990));
+        timers.fire_due(Monotonic(990));
         assert_eq!(timers.until_next(|| Monotonic(0)), None);
     }
 }

@@ -84,12 +84,26 @@ impl Runtime {
         }
     }
 
-    /// Returns the time of the monotonic clock.
+    /// Reads the monotonic clock.
     #[inline]
     pub fn now(&self) -> Monotonic {
         match &self.0 {
             Backend::Ring(ring) => RuntimeBackend::now(ring),
             Backend::Other(other) => other.now(),
+        }
+    }
+
+    /// Returns this core's latest reading of the monotonic clock, without reading it again. The
+    /// reading is from the current turn, and no older than the last [`Self::now`].
+    ///
+    /// It lags by the work since then, and by any pause of the process. So it suits timers and
+    /// metrics. Leases, time slices, quotas, flush times and the times of connections need
+    /// [`Self::now`].
+    #[inline]
+    pub fn turn_time(&self) -> Monotonic {
+        match &self.0 {
+            Backend::Ring(ring) => RuntimeBackend::turn_time(ring),
+            Backend::Other(other) => other.turn_time(),
         }
     }
 
@@ -132,7 +146,14 @@ impl Runtime {
         inline_on_ring!(&self.0, RuntimeBackend::sleep(duration))
     }
 
-    /// Lets every other task that is ready run once.
+    /// Waits until the monotonic clock has reached `deadline`. Unlike [`Self::sleep`], it needs no
+    /// reading of the clock. Cancel-safe.
+    #[inline]
+    pub fn sleep_until(&self, deadline: Monotonic) -> impl Future<Output = ()> + 'static {
+        inline_on_ring!(&self.0, RuntimeBackend::sleep_until(deadline))
+    }
+
+    /// Lets every other task that is ready run once. The caller continues in the next turn.
     #[inline]
     pub fn yield_now(&self) -> impl Future<Output = ()> + 'static {
         inline_on_ring!(&self.0, RuntimeBackend::yield_now())
@@ -316,6 +337,7 @@ async fn downcast_output<T: 'static>(job: Boxed<io::Result<ErasedOutput>>) -> io
 trait DynRuntime: Any {
     fn core(&self) -> CoreId;
     fn now(&self) -> Monotonic;
+    fn turn_time(&self) -> Monotonic;
     /// Returns the wall-clock time.
     fn wall(&self) -> TimestampMs;
     fn busy_time(&self) -> Duration;
@@ -323,6 +345,7 @@ trait DynRuntime: Any {
     fn secret_random(&self, bytes: &mut [u8]);
     fn spawn(&self, task: Boxed<()>);
     fn sleep(&self, duration: Duration) -> Boxed<()>;
+    fn sleep_until(&self, deadline: Monotonic) -> Boxed<()>;
     fn yield_now(&self) -> Boxed<()>;
     #[track_caller]
     fn open(&self, path: &Path, mode: OpenMode) -> Boxed<io::Result<File>>;
@@ -366,6 +389,10 @@ impl<B: RuntimeBackend> DynRuntime for B {
         RuntimeBackend::now(self)
     }
 
+    fn turn_time(&self) -> Monotonic {
+        RuntimeBackend::turn_time(self)
+    }
+
     fn wall(&self) -> TimestampMs {
         RuntimeBackend::wall(self)
     }
@@ -388,6 +415,10 @@ impl<B: RuntimeBackend> DynRuntime for B {
 
     fn sleep(&self, duration: Duration) -> Boxed<()> {
         Box::pin(RuntimeBackend::sleep(self, duration))
+    }
+
+    fn sleep_until(&self, deadline: Monotonic) -> Boxed<()> {
+        Box::pin(RuntimeBackend::sleep_until(self, deadline))
     }
 
     fn yield_now(&self) -> Boxed<()> {
