@@ -35,10 +35,10 @@ def both_clusters(options: Namespace) -> Iterator[dict[str, Cluster]]:
         yield clusters
 
 
-def steady_load(rate: int) -> list[str]:
+def steady_load(rate: int, requests_per_second: int = REQUESTS_PER_SECOND) -> list[str]:
     """Returns the benchmark's arguments for so many records per second, which consumers read as they come."""
     return [
-        "--mode", "both", "--rate", str(rate), "--batch", str(max(1, rate // REQUESTS_PER_SECOND)), "--warmup", "2s",
+        "--mode", "both", "--rate", str(rate), "--batch", str(max(1, rate // requests_per_second)), "--warmup", "2s",
         "--partitions", str(PARTITIONS), "--connections", str(2 * NODES), "--consumers", str(NODES),
     ]
 
