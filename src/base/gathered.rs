@@ -3,13 +3,15 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::crc::{crc32c, crc32c_append, crc32c_combine};
 
 /// The buffers of a vectored write, with their total length and the CRC32C of their concatenation.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct GatheredBytes {
-    parts: Vec<Bytes>,
+    /// Most messages are a header and at most one batch, which need no allocated list.
+    parts: SmallVec<[Bytes; 2]>,
     total_bytes: u64,
     /// The CRC32C of all parts, concatenated.
     crc: u32,
@@ -47,8 +49,8 @@ impl GatheredBytes {
         self.crc
     }
 
-    pub fn into_parts(self) -> Vec<Bytes> {
-        self.parts
+    pub fn into_parts(self) -> impl Iterator<Item = Bytes> {
+        self.parts.into_iter()
     }
 }
 

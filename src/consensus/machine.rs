@@ -230,7 +230,8 @@ impl Consensus {
         let share = self.limits.window_bytes_max / group_count;
         let window_bytes_max = share.min(self.limits.group_window_bytes_max);
 
-        for slot in std::mem::take(&mut self.touched) {
+        let mut touched = std::mem::take(&mut self.touched);
+        for slot in touched.drain(..) {
             if let Some((_, engine)) = self.groups.by_slot(slot)
                 && !engine.proposals.is_empty()
             {
@@ -260,6 +261,10 @@ impl Consensus {
                 self.timers.insert((due, group));
             }
         }
+
+        // Reuse the list's memory, and keep any group that was touched meanwhile.
+        touched.append(&mut self.touched);
+        self.touched = touched;
     }
 
     /// Runs the timers whose deadlines have passed.

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_rt::timeout;
+use corelog_rt::timeout_at;
 
 use super::core::Core;
 use super::{announce, clock_file, controller, disk_report, permit, tier, witness};
@@ -49,8 +49,9 @@ pub(super) fn spawn(core: &Rc<Core>) {
 /// Passes the log's events, such as completed flushes, to the shard.
 async fn log_event_loop(core: Rc<Core>) {
     loop {
-        let events = core.log.events().await;
-        core.run(|shard, effects| shard.handle_log_events(events, effects));
+        let mut events = core.log.events().await;
+        core.run(|shard, effects| shard.handle_log_events(events.drain(..), effects));
+        core.log.recycle_events(events);
     }
 }
 
@@ -61,7 +62,7 @@ async fn consensus_flush_loop(core: Rc<Core>) {
         let notified = core.proposals_ready.notified();
         match core.shard.with(|shard| shard.flush_due()) {
             // A notification and a timeout both mean that there is work.
-            Some(due) => drop(timeout(&core.rt, due.since(core.rt.now()), notified).await),
+            Some(due) => drop(timeout_at(&core.rt, due, notified).await),
             None => notified.await,
         }
 

@@ -16,7 +16,11 @@ use crate::step::job::Job;
 impl Shard {
     /// Passes the log's events to consensus, to blocked replicas or to repair, and then processes
     /// the outputs of consensus.
-    pub(crate) fn handle_log_events(&mut self, events: Vec<LogEvent>, effects: &mut Effects) {
+    pub(crate) fn handle_log_events(
+        &mut self,
+        events: impl IntoIterator<Item = LogEvent>,
+        effects: &mut Effects,
+    ) {
         for event in events {
             match event {
                 LogEvent::Persisted { group, index, term } => {

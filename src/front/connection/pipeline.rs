@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_rt::Shared;
+use smallvec::SmallVec;
 
 use super::deadlines::{ConnectionDeadlines, Direction, MissedDeadline};
 use super::options::{
@@ -381,7 +382,7 @@ impl RequestPipeline {
     }
 
     /// Waits for a finished response, and then takes all of them in order, for sending.
-    pub(crate) fn take_finished(&self) -> impl Future<Output = Vec<WriteItem>> {
+    pub(crate) fn take_finished(&self) -> impl Future<Output = SmallVec<[WriteItem; 1]>> {
         self.wait_for(|state| {
             if state.finished.is_empty() {
                 return None;

@@ -1,8 +1,10 @@
 //! Counts the requests of one connection, and times those that the core's meter chooses.
 //!
 //! A request that is not timed costs a few additions: no clock is read for it, and nothing is
-//! allocated or looked up.
+//! allocated or looked up. The stages of a timed request begin and end at the turn time. Only its
+//! polls are measured with the real clock.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ pub(crate) struct FrameLabels {
     /// Returns the id of the protocol's Produce API.
     pub(crate) produce_api: fn() -> ApiId,
     /// Returns the client id in a frame, or `None` if the frame has none.
-    pub(crate) client_id: fn(&[u8]) -> Option<String>,
+    pub(crate) client_id: fn(&[u8]) -> Option<Cow<'_, str>>,
 }
 
 /// Records the request metrics of one connection: counts all requests, and times a sample of them.
@@ -96,7 +98,7 @@ impl RequestTimer {
         self.state.with(|state| {
             let api = (state.labels.api)(&frame.bytes);
             frame.timing = self.meter.count_request(api).map(|weight| {
-                let received_at = self.rt.now();
+                let received_at = self.rt.turn_time();
                 Box::new(RequestTiming { weight, received_at, handler_started_at: received_at })
             });
 
@@ -149,7 +151,7 @@ impl RequestTimer {
     /// `None` if the request is not timed.
     pub(super) fn mark_started(&self, frame: &mut RequestFrame) -> Option<(RequestTiming, ApiId)> {
         let timing = frame.timing.as_deref_mut()?;
-        timing.handler_started_at = self.rt.now();
+        timing.handler_started_at = self.rt.turn_time();
         let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
         Some((*timing, api))
     }
@@ -190,7 +192,7 @@ impl RequestTimer {
                 return;
             }
 
-            let now = self.rt.now();
+            let now = self.rt.turn_time();
             for (time, ready_at) in state.unsent.drain(..sent_count) {
                 let send = Some(now.since(ready_at));
                 self.meter.record_time(RequestTime { send, ..time });
@@ -218,7 +220,7 @@ impl RequestTimer {
     /// Records the queue and handling times of a finished request, and passes its reply through.
     /// With a response, the timing is completed after the send.
     fn on_reply_ready(&self, timing: RequestTiming, api: ApiId, reply: Reply) -> Reply {
-        let now = self.rt.now();
+        let now = self.rt.turn_time();
         let time = RequestTime {
             api,
             weight: timing.weight,
@@ -246,10 +248,11 @@ impl RequestTimerState {
     /// Switches to the usage counters of the current principal and the frame's client id, if either
     /// has changed.
     fn identify_client(&mut self, frame: &[u8], meter: &RequestMeter) {
-        if let Some(mut id) = (self.labels.client_id)(frame) {
-            id.truncate(id.floor_char_boundary(CLIENT_ID_BYTES_MAX));
-            id.shrink_to_fit();
-            self.client_id = id;
+        if let Some(id) = (self.labels.client_id)(frame) {
+            let id = &id[..id.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
+            if self.client_id != id {
+                self.client_id = id.to_owned();
+            }
         }
 
         let principal = self.session.principal();

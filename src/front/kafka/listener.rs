@@ -36,7 +36,7 @@ pub(crate) const FRAMING: Framing = Framing {
     labels: FrameLabels {
         api: |frame| ApiId::kafka(frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key))),
         produce_api: || ApiId::kafka(ApiKey::Produce.number()),
-        client_id: |frame| Some(RequestHeader::decode(frame).ok()?.0.client_id?.to_owned()),
+        client_id: |frame| Some(RequestHeader::decode(frame).ok()?.0.client_id?.into()),
     },
     is_produce_or_fetch: Some(is_produce_or_fetch),
 };

@@ -1,5 +1,6 @@
 //! Opens the native listener on one core, and defines its framing.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -36,14 +37,14 @@ pub(super) const FRAMING: Framing = Framing {
 };
 
 /// Returns the client's name from a Hello request, or `None` for any other frame.
-fn client_id(frame: &[u8]) -> Option<String> {
+fn client_id(frame: &[u8]) -> Option<Cow<'_, str>> {
     let header = NativeHeader::parse(frame, request_limits(u32::MAX)).ok()?;
     if (header.api, header.version) != (Api::Hello.number(), 1) {
         return None;
     }
 
     let view = FrameView::from_frame(header, frame).ok()?;
-    Some(view.read::<v1::HelloRequest>().ok()?.client.to_string())
+    Some(view.read::<v1::HelloRequest>().ok()?.client.to_string().into())
 }
 
 /// Returns the size limits for a request's archive and payload.

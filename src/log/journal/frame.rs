@@ -272,6 +272,13 @@ impl FrameBuilder {
         }
     }
 
+    /// Makes an empty frame reuse the list that an earlier frame has left.
+    pub(crate) fn reuse_rows(&mut self, mut rows: Vec<DirectoryRow>) {
+        assert!(self.rows.is_empty());
+        rows.clear();
+        self.rows = rows;
+    }
+
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
     }

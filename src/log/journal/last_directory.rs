@@ -35,11 +35,12 @@ impl LastDirectory {
         };
 
         let directory = header.directory_range();
-        let directory_copy = frame[directory.clone()].to_vec();
         if reserved_bytes > 0 {
             frame[directory.end..directory.end + reserved_bytes].copy_from_slice(&self.0);
         }
-        self.0 = directory_copy;
+
+        self.0.clear();
+        self.0.extend_from_slice(&frame[directory]);
     }
 }
 

@@ -153,6 +153,8 @@ pub(crate) struct Journal {
     pub(super) free: Vec<JournalFile>,
     unflushed: UnflushedFrames<File>,
     spare_buffers: Vec<AlignedBuf>,
+    /// The directory rows of the last written frame, whose memory the next frame reuses.
+    spare_rows: Vec<DirectoryRow>,
     /// A frame is being written.
     pub(super) in_flight: bool,
     /// The size of the frame that is being written, or 0.
@@ -211,6 +213,7 @@ impl Journal {
             free: Vec::new(),
             unflushed: UnflushedFrames::new(),
             spare_buffers: Vec::new(),
+            spare_rows: Vec::new(),
             in_flight: false,
             in_flight_bytes: 0,
             last_write_started: Monotonic::default(),
@@ -278,8 +281,16 @@ impl Journal {
             .spare_buffers
             .pop()
             .unwrap_or_else(|| AlignedBuf::uninitialised(INITIAL_BUFFER_BYTES));
-        self.open_frame = Some(FrameBuilder::new(buf, self.generation, self.next_sequence));
+        let mut frame = FrameBuilder::new(buf, self.generation, self.next_sequence);
+        frame.reuse_rows(std::mem::take(&mut self.spare_rows));
+
+        self.open_frame = Some(frame);
         self.next_sequence += 1;
+    }
+
+    /// Takes back the rows of a written frame, to reuse their memory.
+    pub(crate) fn recycle_rows(&mut self, rows: Vec<DirectoryRow>) {
+        self.spare_rows = rows;
     }
 
     /// Returns the size of the open frame, unless there is none or it must not wait for more

@@ -301,6 +301,7 @@ impl LogState {
                 term: row.last_term,
             });
         }
+        self.journal.recycle_rows(frame.rows);
 
         for (group, hard_state) in attachments.hard_states {
             self.events.push(LogEvent::HardStatePersisted { group, hard_state });

@@ -12,6 +12,9 @@ use super::log_state::LogState;
 use crate::scheduler::{DiskScheduler, WorkKind};
 use crate::{Error, ErrorKind, LogEvent, ProducerStateSource};
 
+/// The number of events for which a recycled list keeps its memory.
+const SPARE_EVENTS_MAX: usize = 1024;
+
 /// The signals that wake each of the log's tasks.
 #[derive(Clone, Default)]
 pub(crate) struct TaskSignals {
@@ -138,12 +141,23 @@ impl Log {
     /// time. Cancel-safe.
     pub async fn events(&self) -> Vec<LogEvent> {
         loop {
-            let events = self.with(|state| std::mem::take(&mut state.events));
-            if !events.is_empty() {
-                return events;
+            if self.with(|state| !state.events.is_empty()) {
+                return self.with(|state| std::mem::take(&mut state.events));
             }
             self.wake.events.notified().await;
         }
+    }
+
+    /// Takes back an emptied list from [`Log::events`], to reuse its memory.
+    pub fn recycle_events(&self, mut events: Vec<LogEvent>) {
+        events.clear();
+        events.shrink_to(SPARE_EVENTS_MAX);
+
+        self.with(|state| {
+            if state.events.is_empty() {
+                state.events = events;
+            }
+        });
     }
 
     /// Waits until all earlier appends are flushed, whatever their group's durability. Returns
