@@ -196,9 +196,9 @@ impl Fetcher {
         }
 
         let rt = &self.core.rt;
-        let deadline = rt.now() + options.wait_max;
+        let deadline = rt.turn_time() + options.wait_max;
         // The timer starts only if the fetch has to wait.
-        let expired = async { rt.sleep(deadline.since(rt.now())).await };
+        let expired = async { rt.sleep_until(deadline).await };
         let mut wait_end = pin!(or(expired, interrupted));
 
         loop {
@@ -338,7 +338,7 @@ impl Fetcher {
                     let notified = self.state.notice_arrived.notified();
                     or(notified, rt.sleep(FIRST_MEMORY_WAIT_MAX)).await;
                 }
-                rt.sleep(deadline.since(rt.now())).await;
+                rt.sleep_until(deadline).await;
                 None
             };
             let has_memory = async { Some(reserved.as_mut().await) };

@@ -61,7 +61,7 @@ impl Broker {
         request: ProduceRequest,
         timing: Option<Box<RequestTiming>>,
     ) -> SubmittedProduce {
-        let now = self.0.rt.now();
+        let now = self.0.rt.turn_time();
         let mut submitted =
             SubmittedProduce::new(&self.0, now + request.timeout, request.parts.len());
 

@@ -26,6 +26,8 @@ mod lifecycle;
 mod log_events;
 mod outputs;
 mod raft;
+#[cfg(test)]
+mod real_clock_test;
 mod removal;
 mod repairs;
 mod requests;

@@ -20,7 +20,8 @@ impl Shard {
     pub(crate) fn flush_consensus(&mut self, effects: &mut Effects) {
         loop {
             self.raft.step(|| self.env.rt.now(), effects);
-            let Some(mut outputs) = self.raft.take_outputs(self.env.rt.now()) else {
+            // Each input has got a real reading, and the turn time is no older than that.
+            let Some(mut outputs) = self.raft.take_outputs(self.env.rt.turn_time()) else {
                 break;
             };
 
@@ -57,7 +58,7 @@ impl Shard {
                 self.handle_metadata_commit(&entries, effects);
             }
             ConsensusOutput::Committed { group, entries, is_durable } => {
-                self.meter.record_commit(group, &entries, || self.env.rt.now());
+                self.meter.record_commit(group, &entries, || self.env.rt.turn_time());
                 self.with_replica(group, effects, |replica, cx| {
                     replica.apply_committed(&entries, is_durable, cx);
                 });
@@ -178,7 +179,7 @@ impl Shard {
         hard_state: Option<HardState>,
         effects: &mut Effects,
     ) {
-        self.meter.record_append(group, &entries, || self.env.rt.now());
+        self.meter.record_append(group, &entries, || self.env.rt.turn_time());
 
         match self.conditions.get(group) {
             // A corrupt replica's vote doesn't count, so it is reported as persisted without being

@@ -38,6 +38,19 @@ fn a_frame_that_does_not_arrive_frees_its_memory() {
 }
 
 #[test]
+fn a_connection_that_is_accepted_late_in_a_turn_gets_its_whole_idle_time() {
+    let setup = EchoFixture::new();
+    setup.rt.run_until_idle();
+    setup.rt.spend(100 * SECOND);
+    let client = setup.rt.dial();
+
+    setup.rt.advance(595 * SECOND);
+    assert!(!client.is_closed());
+    setup.rt.advance(10 * SECOND);
+    assert!(client.is_closed());
+}
+
+#[test]
 fn an_idle_connection_is_closed_and_a_waiting_one_is_not() {
     let setup = EchoFixture::new();
     let idle = setup.rt.dial();

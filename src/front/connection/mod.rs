@@ -49,7 +49,7 @@ mod shares_test;
 #[cfg(test)]
 mod slow_clients_test;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tls_test;
 

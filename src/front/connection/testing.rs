@@ -38,6 +38,8 @@ pub(crate) struct TestRuntime {
     /// The indexes of the tasks that are ready to be polled.
     woken: Arc<Mutex<VecDeque<usize>>>,
     now: Rc<Cell<Monotonic>>,
+    /// The time at the last reading of the clock, or at the last expiry of a timer.
+    turn_time: Rc<Cell<Monotonic>>,
     /// Notified when there is a new result for `accept`.
     accepted: Notify,
 }
@@ -63,6 +65,7 @@ impl TestRuntime {
             state: Shared::new(TestRuntimeState::default()),
             woken: Arc::default(),
             now: Rc::new(Cell::new(Monotonic(1))),
+            turn_time: Rc::new(Cell::new(Monotonic(1))),
             accepted: Notify::new(),
         }
     }
@@ -104,6 +107,7 @@ impl TestRuntime {
             };
 
             self.now.set(self.now.get().max(due));
+            self.turn_time.set(self.now.get());
             let fired: Vec<Waker> = self.state.with(|state| {
                 let (fired, rest): (Vec<_>, Vec<_>) =
                     std::mem::take(&mut state.timers).into_iter().partition(|t| t.0 <= due);
@@ -114,6 +118,12 @@ impl TestRuntime {
         }
 
         self.now.set(end);
+        self.turn_time.set(end);
+    }
+
+    /// Lets time pass within a turn, as a long step does. The turn time stays behind.
+    pub(crate) fn spend(&self, duration: Duration) {
+        self.now.set(self.now.get() + duration);
     }
 
     /// Connects to the listener, and returns the client's end.
@@ -333,7 +343,11 @@ impl RuntimeBackend for TestRuntime {
         CoreId(0)
     }
     fn now(&self) -> Monotonic {
+        self.turn_time.set(self.now.get());
         self.now.get()
+    }
+    fn turn_time(&self) -> Monotonic {
+        self.turn_time.get()
     }
     fn wall(&self) -> TimestampMs {
         TimestampMs(1_700_000_000_000 + (self.now.get().0 / 1_000_000) as i64)

@@ -1,11 +1,13 @@
 //! Enforces client quotas for both protocols: charges each request, and delays its connection.
 
 use std::future::poll_fn;
+use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_broker::Broker;
 use corelog_cluster::QuotaKind;
+use corelog_rt::Runtime;
 
 use crate::connection::{ClientSession, OutOfBandReply, Started, Task};
 use crate::quota::QuotaLedger;
@@ -106,10 +108,8 @@ impl ConnectionThrottle {
         let account = self.session.account();
 
         poll_fn(|cx| {
-            let start = rt.now();
-            let polled = task.as_mut().poll(cx);
-            let now = rt.now();
-            account.charge(now, QuotaKind::Request, now.since(start).as_secs_f64());
+            let (polled, Range { start, end }) = time_step(rt, || task.as_mut().poll(cx));
+            account.charge(end, QuotaKind::Request, end.since(start).as_secs_f64());
             polled
         })
         .await
@@ -164,5 +164,29 @@ impl SubscriptionPacer {
             self.next_read_at =
                 now + account.charge_without_throttling(now, QuotaKind::Fetch, bytes as f64);
         }
+    }
+}
+
+/// Runs `step`, and returns its output with the real times of its start and end. The turn time
+/// would charge a client for the tasks before its own.
+fn time_step<T>(rt: &Runtime, step: impl FnOnce() -> T) -> (T, Range<Monotonic>) {
+    let start = rt.now();
+    let output = step();
+    (output, start..rt.now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection::testing::TestRuntime;
+
+    #[test]
+    fn a_client_is_charged_for_its_own_step_and_not_for_the_rest_of_the_turn() {
+        let clock = TestRuntime::new();
+        let own_work = std::time::Duration::from_millis(3);
+        clock.spend(10 * own_work);
+
+        let ((), step) = time_step(&clock.handle(), || clock.spend(own_work));
+        assert_eq!(step.end.since(step.start), own_work);
     }
 }

@@ -41,3 +41,26 @@ impl TimeSlice {
         converted
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_lite::future::{block_on, poll_once};
+
+    use super::*;
+    use crate::connection::testing::TestRuntime;
+
+    #[test]
+    fn a_slice_counts_its_own_work_within_a_turn() {
+        let clock = TestRuntime::new();
+        let rt = clock.handle();
+        clock.spend(10 * TIME_SLICE);
+
+        let mut slice = TimeSlice::begin(&rt);
+        let mut yields_after = |work| {
+            clock.spend(work);
+            block_on(poll_once(slice.yield_if_expired(&rt))).is_none()
+        };
+        assert!(!yields_after(TIME_SLICE / 2));
+        assert!(yields_after(TIME_SLICE / 2));
+    }
+}

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use corelog_rt::{AlignedBuf, timeout};
+use corelog_rt::{AlignedBuf, timeout, timeout_at};
 
 use crate::codec::to_u64;
 use crate::journal::file_io::{create_journal_file, write_zeros};
@@ -77,7 +77,7 @@ pub(crate) async fn write_frames(log: Log) {
             }
             WriterStep::Idle { needs_seal: true } => {
                 let seal_after = log.with(|state| state.options.journal.seal_after);
-                let woken = timeout(&log.rt, seal_after, log.wake.write.notified()).await;
+                let woken = timeout_at(&log.rt, now + seal_after, log.wake.write.notified()).await;
                 if woken.is_err() {
                     log.with(|state| state.journal.seal_if_idle());
                 }
@@ -108,7 +108,7 @@ async fn delay_thin_frame(log: &Log) -> bool {
     let initial_bytes = frame_bytes();
     while frame_bytes().is_some_and(|bytes| bytes < THIN_FRAME_BYTES) && log.rt.now() < due {
         // The loop checks both the time and the frame again.
-        let _ = timeout(&log.rt, due.since(log.rt.now()), log.wake.write.notified()).await;
+        let _ = timeout_at(&log.rt, due, log.wake.write.notified()).await;
     }
     frame_bytes() != initial_bytes
 }

@@ -201,8 +201,7 @@ impl RouteWatch {
     async fn wait_until_due(&self) {
         let rt = self.context.broker.runtime();
         if let Some(version) = self.synced_version {
-            let keepalive_due =
-                rt.sleep((self.sent_at + self.context.keepalive_interval).since(rt.now()));
+            let keepalive_due = rt.sleep_until(self.sent_at + self.context.keepalive_interval);
             or(self.changes.changed_since(version), keepalive_due).await;
         }
 
@@ -211,7 +210,7 @@ impl RouteWatch {
         if let Some(until) = refresh_times.max()
             && until > rt.now()
         {
-            rt.sleep(until.since(rt.now())).await;
+            rt.sleep_until(until).await;
         }
 
         self.sender.wait_for_capacity().await;

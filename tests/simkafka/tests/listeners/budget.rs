@@ -67,22 +67,22 @@ struct TopicClients {
 
 #[test]
 fn a_kafka_request_with_three_replicas() {
-    check_budget(3, Protocol::Kafka, [10.6, 2.6, 3.1, 0.1, 51.0, 242.0, 118.0, 12.0]);
+    check_budget(3, Protocol::Kafka, [10.6, 2.6, 3.1, 0.1, 51.0, 205.0, 76.0, 11.0]);
 }
 
 #[test]
 fn a_native_request_with_three_replicas() {
-    check_budget(3, Protocol::Native, [10.6, 2.6, 3.1, 0.1, 50.0, 224.0, 107.0, 11.8]);
+    check_budget(3, Protocol::Native, [10.6, 2.6, 3.1, 0.1, 50.0, 189.0, 69.0, 10.7]);
 }
 
 #[test]
 fn a_kafka_request_with_one_replica() {
-    check_budget(1, Protocol::Kafka, [2.1, 2.9, 1.1, 0.1, 15.3, 82.0, 49.0, 3.5]);
+    check_budget(1, Protocol::Kafka, [2.1, 2.9, 1.1, 0.1, 15.3, 72.5, 31.0, 3.5]);
 }
 
 #[test]
 fn a_native_request_with_one_replica() {
-    check_budget(1, Protocol::Native, [2.1, 2.6, 1.1, 0.1, 14.0, 64.0, 39.0, 3.5]);
+    check_budget(1, Protocol::Native, [2.1, 2.6, 1.1, 0.1, 14.0, 57.0, 25.0, 3.5]);
 }
 
 /// Runs the load on `node_count` nodes, prints the counts per request, and compares them with
