@@ -77,12 +77,12 @@ fn a_native_request_with_three_replicas() {
 
 #[test]
 fn a_kafka_request_with_one_replica() {
-    check_budget(1, Protocol::Kafka, [2.1, 2.9, 1.1, 0.1, 15.3, 82.0, 49.0, 3.5]);
+    check_budget(1, Protocol::Kafka, [2.1, 2.9, 1.1, 0.1, 15.3, 72.5, 31.0, 3.5]);
 }
 
 #[test]
 fn a_native_request_with_one_replica() {
-    check_budget(1, Protocol::Native, [2.1, 2.6, 1.1, 0.1, 14.0, 64.0, 39.0, 3.5]);
+    check_budget(1, Protocol::Native, [2.1, 2.6, 1.1, 0.1, 14.0, 57.0, 25.0, 3.5]);
 }
 
 /// Runs the load on `node_count` nodes, prints the counts per request, and compares them with
