@@ -42,9 +42,13 @@ impl FreedMemory {
     /// Takes the return of freed memory over from the allocator, which would do it on whichever
     /// core allocates next. Returns `None` if the operator has set the allocator's own delay.
     pub(crate) fn take_over() -> Option<Self> {
+        allocator::set_memory_purge_delay(10 * RETENTION_MAX).then(Self::new)
+    }
+
+    /// Creates the record of a process that has just returned its freed memory.
+    pub(crate) fn new() -> Self {
         let now = Instant::now();
-        let freed_memory = Self { returned_at: now, size_checked_at: now, smallest_bytes: 0 };
-        allocator::set_memory_purge_delay(10 * RETENTION_MAX).then_some(freed_memory)
+        Self { returned_at: now, size_checked_at: now, smallest_bytes: 0 }
     }
 
     /// Returns the freed memory if there is no load, or if it has been kept for long enough.
@@ -52,6 +56,10 @@ impl FreedMemory {
         if !has_load || self.returned_at.elapsed() >= RETENTION_MAX {
             self.return_now();
         }
+    }
+
+    pub(crate) fn was_returned_after(&self, time: Instant) -> bool {
+        self.returned_at > time
     }
 
     /// Returns when [`Self::return_if_too_large`] is due, or `None` if the process has no limit.

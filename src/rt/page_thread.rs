@@ -8,6 +8,7 @@
 
 use std::cell::Cell;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -28,7 +29,7 @@ const REPORT_INTERVAL_BYTES: usize = 128 << 10;
 const QUEUED_REPORTS_MAX: usize = 16;
 /// The most waiting requests behind which an arena adds another. The rest is left for reports.
 const QUEUED_PREPARATIONS_MAX: usize = QUEUED_REPORTS_MAX / 2;
-/// The number of pages that are remembered as reported: 8 GiB without a collision.
+/// The number of pages that are remembered as prepared: 8 GiB without a collision.
 const REMEMBERED_PAGES: usize = 4096;
 /// The time after which freed memory is returned, unless there was load in that time.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -104,7 +105,7 @@ impl PageRequest {
             numa::move_to(self.placement);
         }
         match self.pages {
-            Pages::Heap(page) => prepare_pages(page),
+            Pages::Heap(pages) => prepare_pages(pages),
             Pages::Arena(preparation) => preparation.run(),
         }
     }
@@ -112,8 +113,8 @@ impl PageRequest {
 
 /// The memory that the page thread is to prepare.
 enum Pages {
-    /// This page of the heap, and those that follow it.
-    Heap(usize),
+    /// The pages of the heap with these numbers.
+    Heap(RangeInclusive<usize>),
     Arena(PagePreparation),
 }
 
@@ -122,8 +123,9 @@ struct PageReports {
     sender: flume::Sender<PageRequest>,
     /// The number of reports in the current period.
     count: AtomicU64,
-    /// The pages that were reported in the current period, each at its number modulo the length.
-    recent_pages: Box<[AtomicUsize]>,
+    /// The pages that were passed to the thread, each at its number modulo the length. They stay
+    /// in memory until freed memory is returned, and are forgotten at the end of that period.
+    prepared_pages: Box<[AtomicUsize]>,
 }
 
 impl PageReports {
@@ -133,26 +135,36 @@ impl PageReports {
         let reports = Self {
             sender,
             count: AtomicU64::new(0),
-            recent_pages: (0..REMEMBERED_PAGES).map(|_| AtomicUsize::new(0)).collect(),
+            prepared_pages: (0..REMEMBERED_PAGES).map(|_| AtomicUsize::new(0)).collect(),
         };
         (reports, receiver)
     }
 
-    /// Counts reports of a page, and passes the page to the thread once per period.
+    /// Counts reports of a page, and passes it and the pages ahead to the thread, unless they
+    /// are prepared.
     fn add(&self, page: usize, count: u64) {
         if self.count.fetch_add(count, Relaxed) + count <= TRICKLE_REPORTS_MAX {
             return;
         }
 
-        let recent = &self.recent_pages[page % REMEMBERED_PAGES];
-        if recent.load(Relaxed) == page {
+        let last = page + PAGES_AHEAD;
+        let is_missing = |page: &usize| self.slot_of(*page).load(Relaxed) != *page;
+        let Some(first) = (page..=last).find(is_missing) else {
             return;
-        }
+        };
 
-        let request = PageRequest { pages: Pages::Heap(page), placement: NumaPlacement::current() };
-        if self.sender.try_send(request).is_ok() {
-            recent.store(page, Relaxed);
+        let pages = Pages::Heap(first..=last);
+        if self.sender.try_send(PageRequest { pages, placement: NumaPlacement::current() }).is_ok()
+        {
+            for page in first..=last {
+                self.slot_of(page).store(page, Relaxed);
+            }
         }
+    }
+
+    /// Returns the place that holds a page's number while the page counts as prepared.
+    fn slot_of(&self, page: usize) -> &AtomicUsize {
+        &self.prepared_pages[page % REMEMBERED_PAGES]
     }
 
     /// Runs the thread's loop.
@@ -163,7 +175,8 @@ impl PageReports {
         let mut freed_memory = FreedMemory::take_over();
 
         loop {
-            let period_end = Instant::now() + PERIOD;
+            let period_start = Instant::now();
+            let period_end = period_start + PERIOD;
             while Instant::now() < period_end {
                 let size_check = freed_memory.as_ref().and_then(FreedMemory::next_size_check);
                 let deadline = size_check.map_or(period_end, |due| due.min(period_end));
@@ -178,21 +191,31 @@ impl PageReports {
                 }
             }
 
-            let has_load = self.count.swap(0, Relaxed) >= LOADED_REPORTS_MIN;
-            if let Some(freed_memory) = &mut freed_memory {
-                freed_memory.return_if_unneeded(has_load);
+            self.end_period(freed_memory.as_mut(), period_start);
+        }
+    }
+
+    /// Returns freed memory if that is due, and forgets the prepared pages if some may be gone.
+    /// Without `freed_memory`, the allocator returns pages at any time.
+    fn end_period(&self, freed_memory: Option<&mut FreedMemory>, period_start: Instant) {
+        let has_load = self.count.swap(0, Relaxed) >= LOADED_REPORTS_MIN;
+        if let Some(freed_memory) = freed_memory {
+            freed_memory.return_if_unneeded(has_load);
+            if !freed_memory.was_returned_after(period_start) {
+                return;
             }
-            for page in &self.recent_pages {
-                page.store(0, Relaxed);
-            }
+        }
+
+        for slot in &self.prepared_pages {
+            slot.store(0, Relaxed);
         }
     }
 }
 
-/// Faults a page and the following ones in. Those that are in memory cost next to nothing.
-fn prepare_pages(first_page: usize) {
+/// Faults these pages in.
+fn prepare_pages(pages: RangeInclusive<usize>) {
     // Each call keeps other threads from mapping memory, so it covers only one page.
-    for page in first_page..=first_page + PAGES_AHEAD {
+    for page in pages {
         // The allocator's mapping ends here, or the kernel is older than 5.14.
         if sys::populate_memory(page * PAGE_BYTES, PAGE_BYTES).is_err() {
             return;
