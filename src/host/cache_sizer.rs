@@ -14,6 +14,7 @@ use corelog_config::NodeSettings;
 use corelog_log::CacheGrowth;
 use corelog_node_error::{Context, Error};
 
+use super::kernel_files::KernelFiles;
 use super::memory::{connection_bytes, needed_bytes};
 use super::memory_files::{MemoryPool, memory_pools, tcp_socket_count};
 
@@ -77,7 +78,8 @@ impl CacheSizer {
         }
 
         let growth = CacheGrowth::new(self.core_count, 0);
-        match self.read_limit(&growth) {
+        let files = KernelFiles::new(Path::new("/"));
+        match self.read_limit(&files, &growth) {
             Some(bytes_max) => self.set_limit(&growth, bytes_max),
             None => tracing::info!(
                 "the cache of records doesn't grow, because this process can't see all limits on \
@@ -88,19 +90,19 @@ impl CacheSizer {
 
         let thread_growth = growth.clone();
         let thread = std::thread::Builder::new().name("cache-size".into());
-        let started = thread.spawn(move || self.run(&thread_growth));
+        let started = thread.spawn(move || self.run(&files, &thread_growth));
         started.context("start the thread that sizes the cache")?;
         Ok(Some(growth))
     }
 
-    fn run(&self, growth: &CacheGrowth) -> ! {
+    fn run(&self, files: &KernelFiles, growth: &CacheGrowth) -> ! {
         let mut failed_count: u32 = 0;
         loop {
             let has_grown = growth.grown_bytes().iter().any(|bytes| *bytes > 0);
             #[expect(clippy::disallowed_methods, reason = "this thread has no other work")]
             std::thread::sleep(if has_grown { INTERVAL } else { IDLE_INTERVAL });
 
-            if let Some(bytes_max) = self.read_limit(growth) {
+            if let Some(bytes_max) = self.read_limit(files, growth) {
                 failed_count = 0;
                 self.set_limit(growth, bytes_max);
             } else if failed_count < FAILED_READINGS_MAX {
@@ -125,12 +127,11 @@ impl CacheSizer {
     }
 
     /// Returns how far each core's cache may grow now, or `None` if the free memory is not known.
-    fn read_limit(&self, growth: &CacheGrowth) -> Option<u64> {
-        let root = Path::new("/");
+    fn read_limit(&self, files: &KernelFiles, growth: &CacheGrowth) -> Option<u64> {
         let grown_bytes = growth.grown_bytes();
-        let pools = memory_pools(root)?;
+        let pools = memory_pools(files)?;
 
-        let total_bytes = self.total_limit(&pools, tcp_socket_count(root), &grown_bytes);
+        let total_bytes = self.total_limit(&pools, tcp_socket_count(files), &grown_bytes);
         Some(limit_per_core(total_bytes, grown_bytes))
     }
 

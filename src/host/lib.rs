@@ -13,6 +13,7 @@ pub mod checks;
 pub mod default_budgets;
 pub mod default_ports;
 mod default_route;
+mod kernel_files;
 pub mod latency;
 pub mod listen_names;
 pub mod local_names;

@@ -1,10 +1,12 @@
 //! Reads the limits on this process's memory and their use, from `/proc` and `/sys`.
 //!
-//! Each function takes `root`, the directory that contains `proc` and `sys`.
+//! A `root` is the directory that contains `proc` and `sys`.
 
 use std::fs;
-use std::io::{ErrorKind, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
+
+use super::kernel_files::KernelFiles;
 
 /// The smallest number that cgroup v1 may show in place of "no limit".
 const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
@@ -40,7 +42,8 @@ const CGROUP_V2: CgroupVersion = CgroupVersion {
 };
 
 /// The cgroup that accounts for this process's memory, with its visible ancestors.
-struct MemoryCgroups {
+struct MemoryCgroups<'a> {
+    files: &'a KernelFiles,
     version: &'static CgroupVersion,
     /// The directories that exist, from the process's own group up to the root of the mount.
     dirs: Vec<PathBuf>,
@@ -49,8 +52,9 @@ struct MemoryCgroups {
 /// Returns the minimum of the host's memory and the limits of the process's cgroups. A value that
 /// can't be read counts as unlimited.
 pub fn memory_limit_bytes(root: &Path) -> u64 {
-    let host_bytes = find_kib(&read(root.join("proc/meminfo")), "MemTotal:");
-    let cgroup_bytes = lowest_cgroup_limit(root, |version| &version.limit_files[..1]);
+    let files = &KernelFiles::new(root);
+    let host_bytes = find_kib(&files.read("proc/meminfo"), "MemTotal:");
+    let cgroup_bytes = lowest_cgroup_limit(files, |version| &version.limit_files[..1]);
     cgroup_bytes.min(host_bytes.unwrap_or(u64::MAX))
 }
 
@@ -58,14 +62,15 @@ pub fn memory_limit_bytes(root: &Path) -> u64 {
 /// process's cgroups, a limit of cgroup v1 above its container, the memory of the NUMA nodes that
 /// it is confined to, and the commit limit. A value that can't be read counts as unlimited.
 pub fn preferred_memory_bytes(root: &Path) -> u64 {
-    let numa_memory = allowed_numa_memory(root, &read(root.join("proc/self/status")));
-    let cgroups = MemoryCgroups::find(root, &read(root.join("proc/self/cgroup")));
+    let files = &KernelFiles::new(root);
+    let numa_memory = allowed_numa_memory(files, &files.read("proc/self/status"));
+    let cgroups = MemoryCgroups::find(files, &files.read("proc/self/cgroup"));
 
     let limits = [
-        Some(lowest_cgroup_limit(root, |version| &version.limit_files[1..])),
+        Some(lowest_cgroup_limit(files, |version| &version.limit_files[1..])),
         cgroups.and_then(|cgroups| cgroups.inherited_limit_bytes()),
         numa_memory.map(|pool| pool.total_bytes),
-        commit_limit_bytes(root),
+        commit_limit_bytes(files),
     ];
     limits
         .into_iter()
@@ -77,22 +82,22 @@ pub fn preferred_memory_bytes(root: &Path) -> u64 {
 
 /// Returns how much memory all processes together may map, if the kernel enforces that
 /// (`vm.overcommit_memory=2`).
-fn commit_limit_bytes(root: &Path) -> Option<u64> {
-    if read_number(root.join("proc/sys/vm/overcommit_memory")) != Some(2) {
+fn commit_limit_bytes(files: &KernelFiles) -> Option<u64> {
+    if files.read_number("proc/sys/vm/overcommit_memory") != Some(2) {
         return None;
     }
-    find_kib(&read(root.join("proc/meminfo")), "CommitLimit:")
+    find_kib(&files.read("proc/meminfo"), "CommitLimit:")
 }
 
 /// Returns the lowest number that these files have in the process's cgroups.
-fn lowest_cgroup_limit(root: &Path, files: fn(&CgroupVersion) -> &[&str]) -> u64 {
-    let groups = read(root.join("proc/self/cgroup"));
-    let Some(MemoryCgroups { version, dirs }) = MemoryCgroups::find(root, &groups) else {
+fn lowest_cgroup_limit(files: &KernelFiles, names: fn(&CgroupVersion) -> &[&str]) -> u64 {
+    let groups = files.read("proc/self/cgroup");
+    let Some(MemoryCgroups { version, dirs, .. }) = MemoryCgroups::find(files, &groups) else {
         return u64::MAX;
     };
 
-    let paths = (dirs.iter()).flat_map(|dir| files(version).iter().map(|file| dir.join(file)));
-    paths.filter_map(read_number).min().unwrap_or(u64::MAX)
+    let paths = (dirs.iter()).flat_map(|dir| names(version).iter().map(|name| dir.join(name)));
+    paths.filter_map(|path| files.read_number(path)).min().unwrap_or(u64::MAX)
 }
 
 /// Returns all pools from which this process allocates. Returns `None` if one can't be read, or if
@@ -100,21 +105,21 @@ fn lowest_cgroup_limit(root: &Path, files: fn(&CgroupVersion) -> &[&str]) -> u64
 ///
 /// Also returns `None` under a commit limit. A cache that shrinks keeps its mappings, so it could
 /// never give that memory back.
-pub(crate) fn memory_pools(root: &Path) -> Option<Vec<MemoryPool>> {
-    if commit_limit_bytes(root).is_some() {
+pub(crate) fn memory_pools(files: &KernelFiles) -> Option<Vec<MemoryPool>> {
+    if commit_limit_bytes(files).is_some() {
         return None;
     }
 
-    let meminfo = read(root.join("proc/meminfo"));
+    let meminfo = files.read("proc/meminfo");
     let mut pools = vec![MemoryPool {
         total_bytes: find_kib(&meminfo, "MemTotal:")?,
         available_bytes: find_kib(&meminfo, "MemAvailable:")?,
     }];
 
-    let status = read_if_present(root.join("proc/self/status"))?;
-    pools.extend(allowed_numa_memory(root, &status));
-    let groups = read_if_present(root.join("proc/self/cgroup"))?;
-    if let Some(cgroups) = MemoryCgroups::find(root, &groups) {
+    let status = files.read_if_present("proc/self/status")?;
+    pools.extend(allowed_numa_memory(files, &status));
+    let groups = files.read_if_present("proc/self/cgroup")?;
+    if let Some(cgroups) = MemoryCgroups::find(files, &groups) {
         pools.extend(cgroups.pools()?);
     }
 
@@ -127,18 +132,18 @@ pub(crate) fn memory_pools(root: &Path) -> Option<Vec<MemoryPool>> {
 }
 
 /// Returns the number of TCP sockets in this process's network namespace.
-pub(crate) fn tcp_socket_count(root: &Path) -> u64 {
+pub(crate) fn tcp_socket_count(files: &KernelFiles) -> u64 {
     let counts = [("sockstat", "TCP:"), ("sockstat6", "TCP6:")].map(|(file, protocol)| {
-        let text = read(root.join("proc/self/net").join(file));
+        let text = files.read(format!("proc/self/net/{file}"));
         let line = text.lines().find(|line| line.starts_with(protocol))?;
         find_number(line, "inuse")
     });
     counts.into_iter().flatten().sum()
 }
 
-impl MemoryCgroups {
+impl<'a> MemoryCgroups<'a> {
     /// Finds the group from the text of `/proc/self/cgroup`. Returns `None` if it lists none.
-    fn find(root: &Path, groups: &str) -> Option<Self> {
+    fn find(files: &'a KernelFiles, groups: &str) -> Option<Self> {
         let group_with = |controllers: &str| {
             groups.lines().find_map(|line| {
                 let (_, rest) = line.split_once(':')?;
@@ -153,10 +158,10 @@ impl MemoryCgroups {
 
         // In a container, the group's path may be the host's, and only the root of the mount
         // exists.
-        let mount = root.join(version.mount);
+        let mount = Path::new(version.mount);
         let ancestors = Path::new(group.trim_start_matches('/')).ancestors();
         let dirs = ancestors.map(|ancestor| mount.join(ancestor));
-        Some(Self { version, dirs: dirs.filter(|dir| dir.is_dir()).collect() })
+        Some(Self { files, version, dirs: dirs.filter(|dir| files.path(dir).is_dir()).collect() })
     }
 
     /// Returns one pool per limit, or `None` as [`memory_pools`] does.
@@ -165,7 +170,7 @@ impl MemoryCgroups {
         for dir in &self.dirs {
             let mut limit_bytes = u64::MAX;
             for file in self.version.limit_files {
-                let text = read_if_present(dir.join(file))?;
+                let text = self.files.read_if_present(dir.join(file))?;
                 limit_bytes = limit_bytes.min(text.trim().parse().unwrap_or(u64::MAX));
             }
             if limit_bytes < UNLIMITED_BYTES_MIN {
@@ -180,9 +185,9 @@ impl MemoryCgroups {
             lowest < UNLIMITED_BYTES_MIN && pools.iter().all(|pool| pool.total_bytes > lowest)
         } else {
             // v2 reports nothing about them. Only the host's root has no type.
-            let is_host_root =
-                top.join("cgroup.controllers").exists() && !top.join("cgroup.type").exists();
-            pools.is_empty() && !is_host_root
+            let has_file = |name| self.files.path(top.join(name)).exists();
+            let is_host_root = || has_file("cgroup.controllers") && !has_file("cgroup.type");
+            pools.is_empty() && !is_host_root()
         };
         if may_have_hidden_limit {
             return None;
@@ -193,13 +198,14 @@ impl MemoryCgroups {
     /// Returns the lowest limit of the topmost visible group and of all groups above it. Only
     /// cgroup v1 reports that.
     fn inherited_limit_bytes(&self) -> Option<u64> {
-        find_number(&read(self.dirs.last()?.join("memory.stat")), "hierarchical_memory_limit")
+        let statistics = self.files.read(self.dirs.last()?.join("memory.stat"));
+        find_number(&statistics, "hierarchical_memory_limit")
     }
 
     /// Returns the pool of the group in `dir`, which has this limit.
     fn pool(&self, dir: &Path, total_bytes: u64) -> Option<MemoryPool> {
-        let usage_bytes = read_number(dir.join(self.version.usage_file))?;
-        let statistics = read(dir.join("memory.stat"));
+        let usage_bytes = self.files.read_number(dir.join(self.version.usage_file))?;
+        let statistics = self.files.read(dir.join("memory.stat"));
         let reclaimable_bytes = find_number(&statistics, self.version.reclaimable_key).unwrap_or(0);
         let used_bytes = usage_bytes.saturating_sub(reclaimable_bytes);
         Some(MemoryPool { total_bytes, available_bytes: total_bytes.saturating_sub(used_bytes) })
@@ -208,16 +214,16 @@ impl MemoryCgroups {
 
 /// Returns the memory of the NUMA nodes that the process's cpuset and memory policy allow, unless
 /// they allow all.
-fn allowed_numa_memory(root: &Path, status: &str) -> Option<MemoryPool> {
-    let nodes_dir = root.join("sys/devices/system/node");
-    let all_nodes = parse_list(&read(nodes_dir.join("has_memory")))?;
+fn allowed_numa_memory(files: &KernelFiles, status: &str) -> Option<MemoryPool> {
+    let nodes_dir = Path::new("sys/devices/system/node");
+    let all_nodes = parse_list(&files.read(nodes_dir.join("has_memory")))?;
     if all_nodes.len() == 1 {
         return None;
     }
 
     let mut lines = status.lines();
     let mut allowed = parse_list(lines.find_map(|line| line.strip_prefix("Mems_allowed_list:"))?)?;
-    if let Some(bound) = bound_numa_nodes(root) {
+    if let Some(bound) = bound_numa_nodes(files) {
         allowed = bound;
     }
     if all_nodes.iter().all(|node| allowed.contains(node)) {
@@ -226,7 +232,7 @@ fn allowed_numa_memory(root: &Path, status: &str) -> Option<MemoryPool> {
 
     let mut pool = MemoryPool { total_bytes: 0, available_bytes: 0 };
     for node in allowed {
-        let meminfo = read(nodes_dir.join(format!("node{node}/meminfo")));
+        let meminfo = files.read(nodes_dir.join(format!("node{node}/meminfo")));
         let bytes = |key| find_kib(&meminfo, key).unwrap_or(0);
         pool.total_bytes += bytes("MemTotal:");
         pool.available_bytes += bytes("MemFree:") + bytes("Inactive(file):");
@@ -236,11 +242,11 @@ fn allowed_numa_memory(root: &Path, status: &str) -> Option<MemoryPool> {
 
 /// Returns the NUMA nodes to which `numactl --membind` or systemd's `NUMAPolicy=bind` has bound the
 /// process. The kernel keeps them within the cpuset.
-fn bound_numa_nodes(root: &Path) -> Option<Vec<u16>> {
+fn bound_numa_nodes(files: &KernelFiles) -> Option<Vec<u16>> {
     // The kernel counts the pages of each mapping that is read, so only the first one is. Its line
     // begins like `55d0c0a00000 bind:0-1 file=` or `55d0c0a00000 bind=static:1 file=`.
     let mut start = [0; 64];
-    let mut file = fs::File::open(root.join("proc/self/numa_maps")).ok()?;
+    let mut file = fs::File::open(files.path("proc/self/numa_maps")).ok()?;
     let length = file.read(&mut start).ok()?;
 
     let start = String::from_utf8_lossy(&start[..length]);
@@ -258,24 +264,6 @@ fn parse_list(text: &str) -> Option<Vec<u16>> {
         numbers.extend(first.parse::<u16>().ok()?..=last.parse().ok()?);
     }
     Some(numbers)
-}
-
-/// Returns the text of a file, which is empty if the file can't be read.
-fn read(path: PathBuf) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
-/// Returns the text of a file, which is empty if there is no such file. Returns `None` after any
-/// other error, which says nothing about a limit.
-fn read_if_present(path: PathBuf) -> Option<String> {
-    match fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Some(String::new()),
-        text => text.ok(),
-    }
-}
-
-fn read_number(path: PathBuf) -> Option<u64> {
-    read(path).trim().parse().ok()
 }
 
 /// Returns the number that follows the word `key`.

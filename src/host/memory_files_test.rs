@@ -27,7 +27,7 @@ fn check(files: &[(&str, &str)], expected: u64) {
 
 /// Returns the total and the available bytes of each pool.
 fn pools(files: &[(&str, &str)]) -> Option<Vec<(u64, u64)>> {
-    let pools = read_tree(files, memory_pools)?.into_iter();
+    let pools = read_tree(files, |root| memory_pools(&KernelFiles::new(root)))?.into_iter();
     Some(pools.map(|pool| (pool.total_bytes, pool.available_bytes)).collect())
 }
 
@@ -139,7 +139,7 @@ fn sockets_of_both_address_families_are_counted() {
         ("proc/self/net/sockstat", "UDP: inuse 9\nTCP: inuse 5 orphan 1\n"),
         ("proc/self/net/sockstat6", "TCP6: inuse 2\n"),
     ];
-    assert_eq!(read_tree(&files, tcp_socket_count), 7);
+    assert_eq!(read_tree(&files, |root| tcp_socket_count(&KernelFiles::new(root))), 7);
 }
 
 #[test]
