@@ -42,7 +42,7 @@ impl LeaderCache {
         self.by_group.get(&group).copied().unwrap_or(Leadership::UNKNOWN)
     }
 
-    /// Returns the highest epoch of a group that this core has cached, or another node has reported.
+    /// Returns a group's highest epoch that this core has cached, or another node has reported.
     pub(crate) fn highest_epoch(&self, group: GroupId) -> LeaderEpoch {
         let cached = self.get(group).epoch;
         self.reported_epochs.get(&group).map_or(cached, |reported| cached.max(*reported))
