@@ -67,12 +67,12 @@ struct TopicClients {
 
 #[test]
 fn a_kafka_request_with_three_replicas() {
-    check_budget(3, Protocol::Kafka, [6.7, 2.9, 3.1, 0.1, 38.5, 191.0, 93.0, 6.6]);
+    check_budget(3, Protocol::Kafka, [6.7, 2.9, 3.1, 0.1, 38.5, 164.0, 65.0, 6.6]);
 }
 
 #[test]
 fn a_native_request_with_three_replicas() {
-    check_budget(3, Protocol::Native, [6.7, 2.6, 3.1, 0.1, 37.0, 173.0, 83.0, 6.6]);
+    check_budget(3, Protocol::Native, [6.7, 2.6, 3.1, 0.1, 37.0, 148.0, 59.0, 6.6]);
 }
 
 #[test]
