@@ -33,6 +33,7 @@ impl SimBucketClient {
         &self,
         operation: BucketOperation,
         key: &str,
+        range: Option<ByteRange>,
         effect: impl Fn(&SimBucket, &BucketRequest) -> Result<T> + 'static,
     ) -> BucketFuture<T> {
         let client = self.clone();
@@ -44,7 +45,7 @@ impl SimBucketClient {
                 return Err(Error::new(ErrorKind::Misconfigured, message));
             }
 
-            client.bucket.serve(client.host, operation, key, effect).await
+            client.bucket.serve(client.host, operation, key, range, effect).await
         })
     }
 }
@@ -58,7 +59,7 @@ impl BucketConnector for SimBucketClient {
 impl Bucket for SimBucketClient {
     fn put(&self, key: &str, parts: Vec<Bytes>) -> BucketFuture<()> {
         let content = Bytes::from(parts.concat());
-        self.send(BucketOperation::Put, key, move |bucket, request| {
+        self.send(BucketOperation::Put, key, None, move |bucket, request| {
             bucket.store(&request.key, content.clone());
             Ok(())
         })
@@ -73,7 +74,7 @@ impl Bucket for SimBucketClient {
             ByteRange::Suffix(_) => BucketOperation::GetSuffix,
         };
 
-        self.send(operation, key, move |bucket, request| {
+        self.send(operation, key, Some(range.clone()), move |bucket, request| {
             let missing = || Error::new(ErrorKind::Missing, format!("{} is missing", request.key));
             let object = bucket.object(&request.key).ok_or_else(missing)?;
             let object_bytes = object.len() as u64;
@@ -98,13 +99,13 @@ impl Bucket for SimBucketClient {
         );
 
         let prefix = self.full_key("");
-        self.send(BucketOperation::List, &directory, move |bucket, _| {
+        self.send(BucketOperation::List, &directory, None, move |bucket, _| {
             Ok(bucket.list(&prefix, &request))
         })
     }
 
     fn delete(&self, key: &str) -> BucketFuture<()> {
-        self.send(BucketOperation::Delete, key, |bucket, request| {
+        self.send(BucketOperation::Delete, key, None, |bucket, request| {
             bucket.delete(request);
             Ok(())
         })

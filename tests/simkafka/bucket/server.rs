@@ -9,7 +9,7 @@ use corelog_base::{BucketAddressing, BucketLocation, Monotonic, Random, Timestam
 use corelog_rt::{Runtime, Shared, WeakShared, oneshot, timeout};
 use corelog_sim::Host;
 use corelog_tier::{
-    BucketConnector, Error, ErrorKind, ListPage, ListRequest, ListedObject, Result,
+    BucketConnector, ByteRange, Error, ErrorKind, ListPage, ListRequest, ListedObject, Result,
 };
 
 use super::client::SimBucketClient;
@@ -50,6 +50,8 @@ pub struct BucketRequest {
     pub operation: BucketOperation,
     /// The object's key, or the listed directory.
     pub key: String,
+    /// The part of the object that a read asks for.
+    pub range: Option<ByteRange>,
     /// The index of the sender's host.
     pub host: usize,
     pub sent_at: Monotonic,
@@ -285,9 +287,10 @@ impl SimBucket {
         host: usize,
         operation: BucketOperation,
         key: String,
+        range: Option<ByteRange>,
         effect: impl Fn(&Self, &BucketRequest) -> Result<T> + 'static,
     ) -> Result<T> {
-        let request = BucketRequest { operation, key, host, sent_at: self.rt.now() };
+        let request = BucketRequest { operation, key, range, host, sent_at: self.rt.now() };
         self.state.with(|state| state.requests.push(request.clone()));
 
         let (sender, response) = oneshot();

@@ -6,6 +6,7 @@ use corelog_base::Offset;
 use corelog_broker::{Error, Isolation, RecordLocation};
 use corelog_rt::Task;
 use corelog_simkafka::BucketOperation::{GetRange, GetSuffix};
+use corelog_tier::ByteRange;
 use corelog_workload::cluster::tiered::{
     TieredCluster, TieredOptions, TieredTopic, delivered_records, run_tiered,
 };
@@ -126,7 +127,10 @@ fn many_readers_take_turns_in_a_small_cache() {
         }));
 
         cluster.sleep_ms(1000).await;
-        assert_eq!(hold.held().len(), 6);
+        // A probe reads one byte, and takes no room in the cache.
+        let mut held = hold.held();
+        held.retain(|request| request.range != Some(ByteRange::Positions(0..1)));
+        assert_eq!(held.len(), 6);
 
         drop(hold);
         let mut records = Vec::new();
