@@ -42,6 +42,11 @@ fn run_untimed_turn(rt: &RingRuntime, steps: &Steps) -> Vec<&'static str> {
     steps.take()
 }
 
+#[expect(clippy::disallowed_methods, reason = "it stands for a step that computes")]
+fn hold_core(duration: Duration) {
+    std::thread::sleep(duration);
+}
+
 /// Spawns two tasks that wake each other for ever, and work for `step_time` in each step.
 fn spawn_ping_pong(rt: &RingRuntime, steps: &Steps, step_time: Duration) {
     let (ping, pong) = (Notify::new(), Notify::new());
@@ -53,7 +58,7 @@ fn spawn_ping_pong(rt: &RingRuntime, steps: &Steps, step_time: Duration) {
             loop {
                 own.notified().await;
                 steps.borrow_mut().push(name);
-                std::thread::sleep(step_time);
+                hold_core(step_time);
                 other.notify();
             }
         }));
@@ -115,14 +120,14 @@ fn only_the_real_clock_advances_within_a_step_and_a_sleep_starts_from_it() {
 
     on_a_core(|rt| async move {
         let start = rt.turn_time();
-        std::thread::sleep(WORK);
+        hold_core(WORK);
         assert!(poll_once(rt.sleep_until(start + WORK)).await.is_none());
         assert_eq!(rt.turn_time(), start);
 
         rt.sleep(WORK).await;
         assert!(rt.turn_time().since(start) >= 2 * WORK);
 
-        std::thread::sleep(WORK);
+        hold_core(WORK);
         assert!(rt.now().since(start) >= 3 * WORK);
     });
 }
