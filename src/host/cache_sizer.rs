@@ -1,6 +1,6 @@
 //! Decides how far the cores' block caches may grow, from the memory that is free.
 //!
-//! A thread reads the kernel's numbers ten times per second. In each [pool](MemoryPool), it leaves
+//! A thread reads the kernel's numbers ten times per second. In each `MemoryPool`, it leaves
 //! free: a tenth of the pool, all budgets of the node, and the memory of the open connections. The
 //! budgets count in full even if they are in use, so the caches never take what a client may claim.
 //!

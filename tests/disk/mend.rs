@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use corelog_barelog::wait_until_persisted;
 use corelog_base::{HardState, LogIndex, LogStart, Offset, Term, TimestampMs};
 use corelog_log::{BatchRead, ErrorKind, Log, LogEvent, SegmentHole, salvage, verify};
 use corelog_rt::Runtime;
 
 use crate::common::{GROUP, PARTITION, TOPIC, in_temp_dir, partition_dir};
-use crate::compact::{ENTRIES, RECORDS, larger, open, read_all, write, write_from};
+use crate::compact::{ENTRIES, RECORDS, entry, larger, open, read_all, write, write_from};
 
 const END: Offset = Offset(ENTRIES as i64 * RECORDS);
 
@@ -21,6 +22,13 @@ pub(crate) async fn log(rt: &Runtime, path: &Path) -> Log {
     log.close().await.unwrap();
     drop(log);
     open(rt, path, false).await
+}
+
+/// Appends `count` entries that stay in the journal, because they are not committed.
+async fn write_to_journal(log: &Log, count: u64) {
+    let last = ENTRIES + count;
+    log.append(GROUP, (ENTRIES + 1..=last).map(entry).collect(), None).unwrap();
+    wait_until_persisted(log, LogIndex(last)).await;
 }
 
 /// Returns the base offset and the path of each segment that is not empty.
@@ -326,7 +334,7 @@ fn salvage_reports_the_corrupt_end_of_a_kept_log() {
     in_temp_dir(|rt, path| async move {
         let log = log(&rt, &path).await;
         log.settle_all(GROUP).await.unwrap();
-        write_from(&log, ENTRIES + 1, 2).await;
+        write_to_journal(&log, 2).await;
         let first_segment = segments(&path)[0].1.file_name().unwrap().to_owned();
         log.set_group_aside(GROUP, TOPIC, PARTITION, None).await.unwrap();
         let kept_logs = log.kept_logs(Some(TOPIC)).await.unwrap();
@@ -356,7 +364,7 @@ fn a_kept_log_is_dated_by_its_newest_record() {
     in_temp_dir(|rt, path| async move {
         let log = log(&rt, &path).await;
         log.settle_all(GROUP).await.unwrap();
-        write_from(&log, ENTRIES + 1, 1).await;
+        write_to_journal(&log, 1).await;
         let first_segment = segments(&path)[0].1.file_name().unwrap().to_owned();
         let removed = log.set_group_aside(GROUP, TOPIC, PARTITION, None);
         removed.await.unwrap();
