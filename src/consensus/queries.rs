@@ -122,6 +122,12 @@ impl Consensus {
         engine.members.locate(engine.contradiction.last_refused()?)
     }
 
+    /// Returns whether this replica leads `group`, or follows a leader.
+    pub fn has_leader(&self, group: GroupId) -> bool {
+        let engine = self.groups.get(&group);
+        engine.is_some_and(|engine| engine.raw_node.raft.leader_id != raft::INVALID_ID)
+    }
+
     /// Returns the engine of `group` if the local replica leads it.
     pub(crate) fn leading_engine(&self, group: GroupId) -> Option<&GroupEngine> {
         match self.groups.get(&group) {

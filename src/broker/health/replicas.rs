@@ -24,14 +24,9 @@ pub(super) fn add_findings(view: &View<'_>, findings: &mut Findings) {
     }
 
     for (group, refused) in view.consensus.contradicted_groups() {
-        // If another node leads now, a quorum shares the local replica's history. Then the refused
-        // node is the one that has diverged.
-        let leader = view.leadership(group).leader;
-        let diverged_node = if leader.is_some_and(|leader| leader != refused.node) {
-            refused.node
-        } else {
-            view.node
-        };
+        // If this replica leads or follows, a quorum shares its history. A leader that the core has
+        // only heard of proves nothing, because the replica may refuse that one too.
+        let diverged_node = if view.consensus.has_leader(group) { refused.node } else { view.node };
 
         let message = format!(
             "node {} was leader with records that differ from those committed here, so this replica keeps its log and \

@@ -65,6 +65,12 @@ fn a_recovery_from_a_deposed_leader_has_the_first_attempt_of_a_record() {
 }
 
 #[test]
+fn health_names_the_replica_that_refuses_two_leaders() {
+    let (_, failures) = run_seeds("unguarded", 1155..1156, 1, unguarded);
+    assert_eq!(failures, []);
+}
+
+#[test]
 fn a_seed_replays() {
     watch_seed("unguarded", || assert_eq!(unguarded(1), unguarded(1)));
 }
