@@ -12,8 +12,8 @@ use crate::{Error, Log};
 /// Replaces `old_segments` with the compacted segment that `map` describes, and deletes their
 /// files. The new segment's file must be durable.
 ///
-/// Reads that have a replaced file open go on. A failure fences the log only if it is in the map's
-/// rename, or in the flush of that rename.
+/// Reads that have a replaced file open go on. A failure fences the log only if the map's rename
+/// may have taken effect.
 ///
 /// # Errors
 /// After an error the old segments remain valid, unless the log is fenced. In that case it is
@@ -51,10 +51,12 @@ async fn replace_segments_held(
         time_slice.wait_for(write_replacement_map(&log.rt, &mut map, &path, block_bytes)).await;
     written.map_err(|e| Error::io("write compacted map", &path, e))?;
 
-    if let Err(error) = time_slice.wait_for(install_replacement_map(&log.rt, &path)).await {
-        let error = Error::io("replace segments", &path, error);
-        log.with(|state| state.fence(error.to_string()));
-        log.wake.events.notify();
+    if let Err(failure) = time_slice.wait_for(install_replacement_map(&log.rt, &path)).await {
+        let error = Error::io(failure.operation, &path, failure.source);
+        if failure.is_in_doubt {
+            log.with(|state| state.fence(error.to_string()));
+            log.wake.events.notify();
+        }
         return Err(error);
     }
 

@@ -357,9 +357,9 @@ impl ScrubPass {
 
         let written = write_replacement_map(&log.rt, &mut map, path, block_bytes).await;
         written.map_err(|e| Error::io("rewrite segment map", path, e))?;
-        if let Err(error) = install_replacement_map(&log.rt, path).await {
-            let error = Error::io("replace segment map", path, error);
-            if target.is_newest {
+        if let Err(failure) = install_replacement_map(&log.rt, path).await {
+            let error = Error::io(failure.operation, path, failure.source);
+            if failure.is_in_doubt && target.is_newest {
                 // It is unknown which file has the name now, and so where the map's next record
                 // belongs.
                 log.with(|state| state.fence(error.to_string()));

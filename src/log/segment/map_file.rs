@@ -13,7 +13,7 @@ use crate::codec::{round_up, to_u64, to_usize};
 use crate::disk::bad_blocks::read_zeroing_bad_blocks;
 use crate::disk::files::open_or_create;
 use crate::disk::layout::map_path;
-use crate::error::is_data_loss;
+use crate::error::{is_data_loss, is_out_of_space};
 
 /// Reads a segment's map. Returns `None` if the file has no valid record, or belongs to another
 /// segment.
@@ -68,7 +68,7 @@ pub(crate) async fn replace_map(
     block_bytes: u32,
 ) -> io::Result<File> {
     let file = write_replacement_map(rt, map, path, block_bytes).await?;
-    install_replacement_map(rt, path).await?;
+    install_replacement_map(rt, path).await.map_err(|error| error.source)?;
     Ok(file)
 }
 
@@ -89,14 +89,33 @@ pub(crate) async fn write_replacement_map(
     Ok(file)
 }
 
-/// Renames the temporary map file to `path`, and flushes the directory. After an error, either map
-/// may be in effect.
-pub(crate) async fn install_replacement_map(rt: &Runtime, path: &Path) -> io::Result<()> {
-    rt.rename(&replacement_path(path), path).await?;
-    match path.parent() {
-        Some(dir) => rt.sync_dir(dir).await,
-        None => Ok(()),
+/// A failure of [`install_replacement_map`].
+pub(crate) struct MapInstallError {
+    pub operation: &'static str,
+    pub source: io::Error,
+    /// Whether either map may be in effect. Otherwise the old one is.
+    pub is_in_doubt: bool,
+}
+
+/// Renames the temporary map file to `path`, and flushes the directory.
+pub(crate) async fn install_replacement_map(
+    rt: &Runtime,
+    path: &Path,
+) -> Result<(), MapInstallError> {
+    if let Err(source) = rt.rename(&replacement_path(path), path).await {
+        let is_in_doubt = !is_out_of_space(&source);
+        return Err(MapInstallError { operation: "replace segment map", source, is_in_doubt });
     }
+
+    let Some(dir) = path.parent() else {
+        return Ok(());
+    };
+    let operation = "flush the directory of";
+    rt.sync_dir(dir).await.map_err(|source| MapInstallError {
+        operation,
+        source,
+        is_in_doubt: true,
+    })
 }
 
 /// Returns the temporary path to which a map is written before it replaces the one at `path`.
