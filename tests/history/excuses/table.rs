@@ -126,6 +126,11 @@ super::row::define_excuses! {
             and the partition may wait for the operator.",
         manual: "If a partition is recovered from a replica that was full",
     }
+    RecoveredDeposedLeader {
+        waives: "A record that was sent before a recovery may be acknowledged after it, at the \
+            offset of a lost one.",
+        manual: "Its last records may have the offsets of lost ones",
+    }
     RecoveryWithoutJump {
         waives: "A recovery of a mirror may reuse lost offsets.",
         manual: "A recovery gives offsets twice in a mirror topic",

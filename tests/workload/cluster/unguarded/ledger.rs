@@ -243,6 +243,8 @@ pub(super) struct TrackedPartition {
     pub may_have_two_histories: bool,
     /// The reason for which the last recovery has not skipped the lost offsets.
     pub missing_jump: Option<Excuse>,
+    /// The number of records of all topics that were sent before the last recovery.
+    record_count_at_recovery: usize,
     /// The last record with the shared key, if no other one can follow it in the log.
     newest_value: Option<RecordId>,
 }
@@ -312,6 +314,7 @@ impl ClaimLedger {
             deleted_objects_end: Offset(0),
             may_have_two_histories: false,
             missing_jump: None,
+            record_count_at_recovery: 0,
             newest_value: None,
         });
 
@@ -381,6 +384,12 @@ impl ClaimLedger {
             record.weaken(RecordClaim::OnDisk, Excuse::RestoredSingleNode);
             record.reuse_excuse = Some(Excuse::RestoredSingleNode);
         }
+
+        // The retry of a batch is acknowledged at the offset of its first attempt.
+        if (id as usize) < partition.record_count_at_recovery && self.shares_offset(id) {
+            Excuse::RecoveredDeposedLeader.count_applied();
+            self.records[id as usize].reuse_excuse.get_or_insert(Excuse::RecoveredDeposedLeader);
+        }
     }
 
     /// Returns what is owed for a record, given the deletions that settings and commands permit.
@@ -439,7 +448,9 @@ impl ClaimLedger {
     /// Notes that the operator recovers a partition, after the claims were weakened.
     /// `missing_jump` is the reason for which its offsets don't jump.
     pub(super) fn note_recovery(&mut self, topic: WorkloadTopic, missing_jump: Option<Excuse>) {
+        let record_count = self.records.len();
         let partition = self.partition_mut(topic);
+        partition.record_count_at_recovery = record_count;
         partition.may_have_two_histories = true;
         partition.missing_jump = missing_jump;
 

@@ -58,16 +58,34 @@ fn assert_tiering_is_exercised(seeds: impl Iterator<Item = TierCounts>) {
     }
 }
 
-#[test]
-fn a_recovery_from_a_deposed_leader_has_the_first_attempt_of_a_record() {
-    let (_, failures) = run_seeds("unguarded", 1047..1048, 1, unguarded);
+fn check_seed(seed: u64) {
+    let (_, failures) = run_seeds("unguarded", seed..seed + 1, 1, unguarded);
     assert_eq!(failures, []);
 }
 
 #[test]
+fn a_recovery_from_a_deposed_leader_has_the_first_attempt_of_a_record() {
+    check_seed(1047);
+}
+
+#[test]
+fn a_recovery_from_a_deposed_leader_acknowledges_a_retry_at_a_lost_offset() {
+    check_seed(1_799_490_000_706);
+}
+
+#[test]
 fn health_names_the_replica_that_refuses_two_leaders() {
-    let (_, failures) = run_seeds("unguarded", 1155..1156, 1, unguarded);
-    assert_eq!(failures, []);
+    check_seed(1155);
+}
+
+#[test]
+fn log_recover_keeps_a_segment_that_has_lost_its_map_and_its_journal() {
+    check_seed(1_799_490_000_567);
+}
+
+#[test]
+fn a_node_says_that_the_flush_of_a_compacted_map_has_failed() {
+    check_seed(1_799_490_000_098);
 }
 
 #[test]
