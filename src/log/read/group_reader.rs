@@ -268,18 +268,30 @@ impl<'a> GroupReader<'a> {
 
     /// Runs `read`, and repeats it if segments of the group were replaced meanwhile, as compaction
     /// does. The result of such an attempt is discarded. Replacements are rare, and each costs one
-    /// retry.
+    /// retry. A failed attempt is also repeated after a trim, because a search may have opened an
+    /// older segment than the one that it needs.
     pub(crate) async fn retry_if_replaced<T>(
         &self,
         read: impl AsyncFn() -> Result<T, Error>,
     ) -> Result<T, Error> {
         loop {
             let count_before = self.replacement_count()?;
+            let oldest_before = self.oldest_base_offset()?;
             let result = read().await;
-            if self.replacement_count()? == count_before {
+
+            let has_failed_by_trim = result.is_err() && self.oldest_base_offset()? != oldest_before;
+            if self.replacement_count()? == count_before && !has_failed_by_trim {
                 return result;
             }
         }
+    }
+
+    /// Returns the base offset of the group's oldest segment, if it has one.
+    fn oldest_base_offset(&self) -> Result<Option<Offset>, Error> {
+        self.log.with(|state| {
+            let oldest = state.group(self.group)?.segments.list().first();
+            Ok(oldest.map(|segment| segment.base_offset))
+        })
     }
 
     /// Returns how often segments of the group were replaced.

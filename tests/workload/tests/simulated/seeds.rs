@@ -88,8 +88,8 @@ fn a_log_keeps_its_promise() {
 /// journal still referred to what was cut off behind its end. 930434: the placement that a start
 /// read was not durable, and the journals of the one before were removed. 1156: the files of a
 /// group that was being removed were reported as lost. 81270207: a frame after the closing seal
-/// waited for space for ever.
-const FOUND: [u64; 5] = [900_997, 930_152, 930_434, 1156, 81_270_207];
+/// waited for space for ever. 1799490002365: a trim deleted a segment that a search had listed.
+const FOUND: [u64; 6] = [900_997, 930_152, 930_434, 1156, 81_270_207, 1_799_490_002_365];
 
 #[test]
 fn seeds_that_found_something_stay_sound() {
