@@ -381,8 +381,11 @@ fn a_kept_log_is_dated_by_its_newest_record() {
         kept_logs.retain(|kept| kept.path.join(&first_segment).exists());
         let segment = kept_logs[0].path.join(&first_segment);
         fs::remove_file(segment.with_extension("map")).unwrap();
-        fs::write(segment, [0xff; 4096]).unwrap();
-        assert_eq!(log.kept_log_max_timestamp(&kept_logs[0]).await.unwrap(), None);
+        let with_zeroed_block = [&entry(1).data[..], &[0; 4096], &entry(7).data[..]].concat();
+        for corrupt in [vec![0xff; 4096], with_zeroed_block] {
+            fs::write(&segment, corrupt).unwrap();
+            assert_eq!(log.kept_log_max_timestamp(&kept_logs[0]).await.unwrap(), None);
+        }
         log.close().await.unwrap();
     });
 }

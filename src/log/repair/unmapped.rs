@@ -120,8 +120,8 @@ pub(super) async fn scan_batches(log: &Log, path: &Path) -> Result<Option<Scanne
     let header_bytes = to_u64(SegmentFraming::Kafka.header_bytes());
     while let Some(header) = scanner.read_at(position, header_bytes).await.map_err(io_error)? {
         let Ok(header) = BatchHeader::parse(&header) else {
-            // Zeros are the padding after the last batch. Anything else is corruption.
-            let is_padding = header.iter().all(|byte| *byte == 0);
+            // Only zeros follow the last batch. Anything else is corruption.
+            let is_padding = scanner.is_zero_from(position).await.map_err(io_error)?;
             return Ok(if is_padding { scanned } else { None });
         };
 
@@ -244,6 +244,19 @@ impl UnmappedScanner {
         {
             // Compaction may have removed the segment's last batches.
             *next_offset = map.settled.next_offset.max(*next_offset);
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the file has only zeros from position `from` to its end.
+    async fn is_zero_from(&mut self, mut from: u64) -> io::Result<bool> {
+        while from < self.file_bytes {
+            let length = WINDOW_BYTES.min(self.file_bytes - from);
+            let bytes = self.read_at(from, length).await?;
+            if !bytes.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0)) {
+                return Ok(false);
+            }
+            from += length;
         }
         Ok(true)
     }
