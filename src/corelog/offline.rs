@@ -264,7 +264,9 @@ fn recovery_text(report: &RecoveryReport) -> String {
         text += match (partition.is_corrupt, &partition.offsets) {
             (false, _) => "",
             (true, Some(_)) => ", SOME ARE CORRUPT",
-            (true, None) => ", IT MAY BE LOST WITH A CORRUPT JOURNAL",
+            (true, None) => {
+                ", IT MAY BE LOST WITH A CORRUPT JOURNAL; 'corelog log salvage' reads what is left"
+            }
         };
 
         if !others.is_empty() {

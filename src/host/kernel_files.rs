@@ -1,6 +1,6 @@
 //! Reads the text files of `/proc` and `/sys` repeatedly, without opening them each time.
 //!
-//! The kernel writes such a file's text anew for each read from its start. Looking up its path and
+//! The kernel writes such a file's text again for each read from its start. Looking up its path and
 //! opening it cost more than that.
 
 use std::cell::RefCell;

@@ -317,11 +317,7 @@ impl RecoverableNode {
                 let log = writer.log(partition.group);
                 if !self.groups.contains_key(&partition.group) {
                     // The new log would overwrite segments that have lost their maps and journal.
-                    if self.is_incomplete {
-                        log.set_group_aside(partition.group, topic.id, partition.index, None)
-                            .await?;
-                    }
-
+                    log.set_group_aside(partition.group, topic.id, partition.index, None).await?;
                     let config = GroupConfig::default();
                     log.create_group(partition.group, topic.id, partition.index, config)?;
                 }

@@ -60,7 +60,7 @@ pub(crate) async fn read_map_unless_lost(
 }
 
 /// Writes the whole map to a new file, which then atomically replaces the old one. Returns the open
-/// file.
+/// file. After an error, either map may be in effect.
 pub(crate) async fn replace_map(
     rt: &Runtime,
     map: &mut SegmentMap,
