@@ -92,7 +92,8 @@ async fn the_native_client_logs_in_and_names_what_does_not_fit() {
     let node = SecureNode::start(&["--set", "sasl.session_max_ms=3000"]);
     node.create_user("ann");
     node.run_ok("topic create t");
-    node.run_ok("acl allow ann --read t --write t");
+    // The user's own ACLs would go with the user, and refuse a record before the login ends.
+    node.run_ok("acl allow * --read t --write t");
 
     let connect = async |address: &str, key, value| {
         let mut properties = Properties::read(node.path("ann.java")).unwrap();
