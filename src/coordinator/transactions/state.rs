@@ -551,6 +551,7 @@ impl TransactionCoordinator {
         for transaction in states.values_mut() {
             transaction.abort_at = None;
             transaction.loaded_producer = None;
+            transaction.early_committer = None;
             transaction.only_commits_since = None;
             transaction.earlier_commits = None;
         }

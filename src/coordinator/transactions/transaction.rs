@@ -111,6 +111,9 @@ pub(super) struct TxnMetadata {
     /// The producer id and epoch that the client had when the coordinator was loaded. It is not
     /// stored. See [`TxnMetadata::may_give`].
     pub(super) loaded_producer: Option<ProducerIdAndEpoch>,
+    /// The producer id and epoch that last tried to commit before they had a partition. It is not
+    /// stored.
+    pub(super) early_committer: Option<ProducerIdAndEpoch>,
     /// Whether the producer id is retired once the prepared commit is complete. It is not stored.
     retires_on_completion: bool,
 }
@@ -142,6 +145,7 @@ impl TxnMetadata {
             earlier_commits: None,
             unconfirmed_partitions: TxnPartitionSet::new(),
             loaded_producer: None,
+            early_committer: None,
             retires_on_completion: false,
         }
     }
@@ -471,14 +475,20 @@ impl TxnMetadata {
         self.check_producer(end.producer)?;
 
         match self.phase {
+            // The Java client may commit before it has sent the transaction's records. It can't
+            // recover from an invalid state, but it sends them before a retry.
             TxnPhase::Empty | TxnPhase::Complete { .. } if end.committed => {
-                Err(Error::InvalidTransactionState)
+                let is_retry = self.early_committer.replace(end.producer) == Some(end.producer);
+                Err(if is_retry {
+                    Error::InvalidTransactionState
+                } else {
+                    Error::ConcurrentTransactions
+                })
             }
             TxnPhase::Empty | TxnPhase::Complete { .. } | TxnPhase::Ongoing => {
                 self.prepare(end.committed, end.spare_id)
             }
-            // The Java client may end a transaction before its records arrive. Don't fence it: it
-            // retries, and the records have arrived by then.
+            // Such an early end may also arrive while the previous markers are being written.
             TxnPhase::Prepared { .. } => Err(Error::ConcurrentTransactions),
         }
     }

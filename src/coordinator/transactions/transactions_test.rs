@@ -71,10 +71,26 @@ fn each_transaction_of_kip_890_has_its_epoch() {
     assert_eq!(late, Err(Error::ProducerFenced));
 
     // Nothing to commit, but an abort still gets an epoch of its own.
-    let empty = harness.end("a", second, TxnProtocol::EpochPerTransaction, true);
-    assert_eq!(empty, Err(Error::InvalidTransactionState));
+    let empty = [(); 2].map(|()| harness.end("a", second, TxnProtocol::EpochPerTransaction, true));
+    assert_eq!(empty, [Err(Error::ConcurrentTransactions), Err(Error::InvalidTransactionState)]);
     let third = harness.end("a", second, TxnProtocol::EpochPerTransaction, false).unwrap();
     assert_eq!(third.epoch.0, 2);
+}
+
+/// Java's sender thread can see the request to commit before it sees the records.
+#[test]
+fn a_commit_that_overtakes_its_records_succeeds_when_it_is_retried() {
+    let mut harness = TxnHarness::new();
+    let mut producer = harness.init("a", None).unwrap();
+
+    for _ in 0..3 {
+        let early = harness.end("a", producer, TxnProtocol::EpochPerTransaction, true);
+        assert_eq!(early, Err(Error::ConcurrentTransactions));
+
+        harness.add("a", producer, TxnProtocol::EpochPerTransaction).unwrap();
+        producer = harness.end("a", producer, TxnProtocol::EpochPerTransaction, true).unwrap();
+        assert_eq!(harness.state("a"), "CompleteCommit");
+    }
 }
 
 #[test]
