@@ -131,11 +131,16 @@ async fn lose_power_and_old_records(scenario: &UnguardedScenario) {
     }
     scenario.sleep_ms(5000).await;
 
-    operator::run_command(
-        scenario,
-        OperatorCommand::Trim(WorkloadTopic::Written.name(), Offset(1)),
-    )
-    .await;
+    // A trim inside the first batch would hide nothing, because a fetch returns whole batches.
+    let topic = WorkloadTopic::Written;
+    let second_batch = scenario.ledger.with(|ledger| {
+        let records = || ledger.records.iter().filter(|record| record.topic == topic);
+        let first = records().find(|record| record.offset == Some(Offset(0)))?;
+        let later = records().filter(|record| record.sent_at != first.sent_at);
+        later.filter_map(|record| record.offset).min()
+    });
+    let before = second_batch.expect("two batches are acknowledged");
+    operator::run_command(scenario, OperatorCommand::Trim(topic.name(), before)).await;
 }
 
 /// Flips a bit in a topic's segment. Then breaks one start without an entry in the ledger.

@@ -162,7 +162,7 @@ fn an_exit_beside_a_flipped_bit_is_found() {
 
 #[test]
 fn the_loss_of_an_old_written_record_after_a_power_loss_is_found() {
-    check_found(UnguardedScript::PowerLossTakesOldRecords, "1 records of written");
+    check_found(UnguardedScript::PowerLossTakesOldRecords, "records of written at offsets 0 to");
 }
 
 /// Runs seeds of a script until one needs the excuse. Each of them must pass.
