@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use crate::crc::{crc32c, crc32c_append, crc32c_combine};
@@ -25,6 +25,14 @@ impl GatheredBytes {
             _ => crc32c_append(self.crc, &part),
         };
         self.store_part(part);
+    }
+
+    /// Moves the contents of `buffer` to a new part, unless it is empty. The buffer keeps its spare
+    /// capacity.
+    pub fn push_buffer(&mut self, buffer: &mut BytesMut) {
+        if !buffer.is_empty() {
+            self.push(buffer.split().freeze());
+        }
     }
 
     /// Appends a part whose CRC32C is already known, without reading its bytes.

@@ -82,9 +82,10 @@ pub use policy::{
 };
 pub use record::{
     AdmittedNode, ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, LEVEL_FEATURE,
-    LEVEL_OF_DEFERRED_COMMITS, LEVEL_OF_SAFE_DEFAULTS, ListenerAddress, MetadataRecord,
-    MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState,
-    OffsetFloor, PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
+    LEVEL_OF_DEFERRED_COMMITS, LEVEL_OF_RAFT_BUNDLES, LEVEL_OF_SAFE_DEFAULTS, ListenerAddress,
+    MetadataRecord, MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration,
+    NodeState, OffsetFloor, PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS,
+    TopicCreated,
 };
 pub use settings::{
     BrokerSettings, CleanupPolicy, CompactionSettings, Compression, Durability, GroupLimits,

@@ -114,6 +114,10 @@ pub const LEVEL_OF_SAFE_DEFAULTS: u16 = 10;
 /// append or heartbeat. Version 0.6 relies on its leader to send all of them.
 pub const LEVEL_OF_DEFERRED_COMMITS: u16 = 10;
 
+/// The feature level from which small Raft messages share frames, and a follower's responses return
+/// on the connection of the appends. Version 0.6 reads neither.
+pub const LEVEL_OF_RAFT_BUNDLES: u16 = 10;
+
 /// The oldest feature level at which this version serves: that of the previous release. The
 /// controller raises a cluster below it, so no code needs a gate on this level or a lower one.
 pub const FEATURE_LEVEL_MIN: u16 = 9;

@@ -28,7 +28,7 @@ use crate::validation::MessageVerdict;
 /// The minimum election timeout in ticks. Each timeout is drawn from 10 to 19 ticks.
 const ELECTION_TICKS: usize = 10;
 /// The number of ticks between a leader's heartbeats.
-const HEARTBEAT_TICKS: usize = 2;
+pub(crate) const HEARTBEAT_TICKS: usize = 2;
 /// The size limit for the entries of one append to a follower.
 const MESSAGE_BYTES_MAX: u32 = 1 << 20;
 /// The size limit for the committed entries that are applied at a time.
@@ -285,6 +285,16 @@ impl GroupEngine {
         }
     }
 
+    /// Makes a leader send its heartbeats in its next tick, even if they are due only later.
+    pub(crate) fn bring_heartbeat_forward(&mut self) {
+        // Only a tick advances the counter of raft-rs. It must not advance check-quorum too.
+        while self.is_leader() && self.raw_node.raft.heartbeat_elapsed() + 1 < HEARTBEAT_TICKS {
+            let election_elapsed = std::mem::take(&mut self.raw_node.raft.election_elapsed);
+            self.raw_node.tick();
+            self.raw_node.raft.election_elapsed = election_elapsed;
+        }
+    }
+
     /// Returns the highest log start from which all members can still catch up without a snapshot.
     /// A follower uses the index that its leader reported.
     pub(crate) fn log_start_max_for_all(&self) -> LogIndex {
@@ -398,7 +408,7 @@ impl GroupEngine {
 
                 let is_for_raft = self.record_follower_status(&message);
                 if is_for_raft {
-                    self.step_follower_response(*message.raft);
+                    self.step_follower_response(message.raft);
                 }
 
                 if is_heartbeat {
@@ -410,7 +420,7 @@ impl GroupEngine {
                     self.check_snapshot_needed(now, from, None, out);
                 }
             }
-            MsgTimeoutNow if is_current_term => self.handle_timeout_now(*message.raft),
+            MsgTimeoutNow if is_current_term => self.handle_timeout_now(message.raft),
             MsgSnapshot => self.receive_snapshot(&message.raft, out),
             MsgRequestVoteResponse | MsgRequestPreVoteResponse if !message.raft.reject => {
                 for vote in self.tally_vote(message) {
@@ -419,27 +429,27 @@ impl GroupEngine {
             }
             MsgRequestVote | MsgRequestPreVote => {
                 self.recovery.waive_log_check(&mut message.raft);
-                self.step_raft(*message.raft);
+                self.step_raft(message.raft);
                 self.reschedule_after_vote(now, from);
                 // A vote request shows that a member has lost contact with the leader.
                 self.unquiesce(now, out);
             }
             // The piggyback of an earlier term's leader no longer applies.
             MsgHeartbeat if term < self.raw_node.raft.term => {
-                self.step_raft(*message.raft);
+                self.step_raft(message.raft);
                 self.discard_if_replicated(None, out);
                 self.send_heartbeat_responses(out);
             }
             MsgHeartbeat => {
                 let leader = message.leader_piggyback();
                 self.members.replicated_to_all = leader.replicated_to_all;
-                self.step_raft(*message.raft);
+                self.step_raft(message.raft);
 
                 self.quiesce_if_requested(now, leader.requests_quiesce, out);
                 self.discard_if_replicated(leader.replicated_without_receiver(), out);
                 self.send_heartbeat_responses(out);
             }
-            _ => self.step_raft(*message.raft),
+            _ => self.step_raft(message.raft),
         }
     }
 

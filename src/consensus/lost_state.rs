@@ -457,7 +457,7 @@ impl GroupEngine {
 
         let voters: Vec<u64> =
             self.members.others().filter(|peer| peer.is_voter).map(|peer| peer.member.id).collect();
-        let vote = *message.raft;
+        let vote = message.raft;
         ballot
             .granted
             .retain(|(earlier, _)| earlier.from != vote.from && voters.contains(&earlier.from));

@@ -11,8 +11,12 @@ use crate::api::{
     ConsensusInput, ConsensusLimits, ConsensusOutput, GroupSpec, RestoredRaftState, StateLoss,
 };
 use crate::commit_notice::CommitPolicy;
-use crate::engine::GroupEngine;
+use crate::engine::{GroupEngine, HEARTBEAT_TICKS};
 use crate::lost_state::report_lost_state;
+
+/// The most ticking groups whose heartbeats are moved to the same tick, so that they share their
+/// sends. With more groups that gains little, and the step would hold the core for longer.
+const ALIGNED_GROUPS_MAX: usize = 256;
 
 /// All Raft groups of one core, as a state machine without I/O.
 ///
@@ -28,6 +32,8 @@ pub struct Consensus {
     pub(crate) groups: GroupTable<Box<GroupEngine>>,
     /// The groups that receive ticks. Quiesced groups and leaders without other members need none.
     ticking: BTreeSet<GroupId>,
+    /// The number of ticks since the one in which the leaders send their heartbeats together.
+    heartbeat_phase: usize,
     /// The groups that have other members, whether quiesced or not.
     pub(crate) replicated: BTreeSet<GroupId>,
     /// The groups that have had input since the last flush, without duplicates.
@@ -48,6 +54,7 @@ impl Consensus {
             random: Random::new(seed),
             groups: GroupTable::default(),
             ticking: BTreeSet::new(),
+            heartbeat_phase: 0,
             replicated: BTreeSet::new(),
             touched: Vec::new(),
             timers: BTreeSet::new(),
@@ -217,8 +224,15 @@ impl Consensus {
 
     /// Advances each group that needs ticks by one tick.
     fn tick(&mut self, now: Monotonic, out: &mut Vec<ConsensusOutput>) {
+        self.heartbeat_phase = (self.heartbeat_phase + 1) % HEARTBEAT_TICKS;
+        let aligns_heartbeats =
+            self.heartbeat_phase == 0 && self.ticking.len() <= ALIGNED_GROUPS_MAX;
+
         for group in self.ticking_groups() {
             self.with_engine(now, group, out, |engine, _| {
+                if aligns_heartbeats {
+                    engine.bring_heartbeat_forward();
+                }
                 engine.tick(now);
                 Ok(())
             });

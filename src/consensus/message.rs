@@ -58,9 +58,9 @@ const BATCH_CRC_END: usize = 21;
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerMessage {
     group: GroupId,
-    /// The raft-rs message. It is boxed because it would otherwise set the size of every consensus
-    /// input and output.
-    pub(crate) raft: Box<Message>,
+    /// The raft-rs message. It sets the size of every consensus input and output, but their lists
+    /// are reused, and most of their items are messages.
+    pub(crate) raft: Message,
     /// Our own fields, which travel with the Raft message.
     pub(crate) piggyback: Piggyback,
     /// The node from which the transport received the message. Not encoded.
@@ -95,7 +95,7 @@ impl PeerMessage {
         Self {
             group,
             piggyback: Piggyback::empty(raft.get_msg_type()),
-            raft: Box::new(raft),
+            raft,
             sender: None,
             proposed_from: None,
         }
@@ -143,6 +143,13 @@ impl PeerMessage {
     pub fn is_append_or_snapshot(&self) -> bool {
         let kind = self.raft.get_msg_type();
         matches!(kind, MessageType::MsgAppend | MessageType::MsgSnapshot)
+    }
+
+    /// Returns whether the message is a follower's response to an append or a heartbeat. Each
+    /// reports the follower's status, so they should keep their order.
+    pub fn is_follower_response(&self) -> bool {
+        let kind = self.raft.get_msg_type();
+        matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse)
     }
 
     /// Returns the index that precedes the message's entries, or `None` unless it is an append with
@@ -234,29 +241,34 @@ impl PeerMessage {
         Some(crc32c_combine(crc32c(head), crc, covered.len() as u64))
     }
 
-    /// Encodes the message after `prefix`. Headers and short entries are copied. The data of long
-    /// entries become separate parts without a copy.
+    /// Encodes the message alone. See [`PeerMessage::encode_to`].
+    pub fn encode(&self) -> GatheredBytes {
+        let mut buffer = BytesMut::with_capacity(self.copied_bytes());
+        let mut parts = GatheredBytes::default();
+        self.encode_to(&mut buffer, &mut parts);
+        parts.push_buffer(&mut buffer);
+        parts
+    }
+
+    /// Returns how many bytes [`PeerMessage::encode_to`] writes to its buffer. For a message
+    /// without entries, that is its whole size.
+    pub fn copied_bytes(&self) -> usize {
+        let entries = self.raft.entries.iter().map(|entry| {
+            let data_bytes = if is_copied(entry) { entry.data.len() } else { 0 };
+            ENTRY_HEADER_BYTES + entry.context.len() + data_bytes
+        });
+        HEADER_BYTES + self.raft.context.len() + entries.sum::<usize>()
+    }
+
+    /// Appends the message to a frame, which consists of `parts` and then `buffer`. Headers and
+    /// short entries are copied. The data of long entries become separate parts without a copy.
     ///
     /// # Panics
     /// If the message type is local to raft-rs, or an entry has 4 GiB or more.
-    pub fn encode(&self, prefix: &[u8]) -> GatheredBytes {
-        let raft = &self.raft;
-        let is_copied = |entry: &RaftEntry| entry.data.len() < GATHERED_BYTES_MIN;
+    pub fn encode_to(&self, buffer: &mut BytesMut, parts: &mut GatheredBytes) {
+        self.encode_header(buffer);
 
-        let mut capacity = prefix.len() + HEADER_BYTES + raft.context.len();
-        for entry in raft.entries.iter() {
-            capacity += ENTRY_HEADER_BYTES + entry.context.len();
-            if is_copied(entry) {
-                capacity += entry.data.len();
-            }
-        }
-
-        let mut buffer = BytesMut::with_capacity(capacity);
-        let mut parts = GatheredBytes::default();
-        buffer.put_slice(prefix);
-        self.encode_header(&mut buffer);
-
-        for entry in raft.entries.iter() {
+        for entry in self.raft.entries.iter() {
             buffer.put_u8(u8::from(entry.get_entry_type() != EntryType::EntryNormal));
             buffer.put_u8(narrow_length(entry.context.len()));
             buffer.put_u16_le(0);
@@ -270,17 +282,12 @@ impl PeerMessage {
                 continue;
             }
 
-            parts.push(buffer.split().freeze());
+            parts.push_buffer(buffer);
             match self.precomputed_crc(entry) {
                 Some(crc) => parts.push_with_crc(entry.data.clone(), crc),
                 None => parts.push(entry.data.clone()),
             }
         }
-
-        if !buffer.is_empty() {
-            parts.push(buffer.freeze());
-        }
-        parts
     }
 
     /// Writes the fixed header and the context of the message to `buffer`.
@@ -384,8 +391,13 @@ impl PeerMessage {
             return Err(MessageDecodeError);
         }
 
-        Ok(Self { group, raft: Box::new(raft), piggyback, sender: None, proposed_from: None })
+        Ok(Self { group, raft, piggyback, sender: None, proposed_from: None })
     }
+}
+
+/// Returns whether an entry's data are copied into the buffer of its message.
+fn is_copied(entry: &RaftEntry) -> bool {
+    entry.data.len() < GATHERED_BYTES_MIN
 }
 
 /// Decodes one entry from the front of `bytes`, without copying its data.

@@ -42,7 +42,7 @@ fn sample_append() -> PeerMessage {
 }
 
 fn encode_to_bytes(message: &PeerMessage) -> Bytes {
-    Bytes::from(message.encode(&[]).concat())
+    Bytes::from(message.encode().concat())
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn data_is_a_slice_of_what_came_in_and_leaves_as_it_is() {
     let message = PeerMessage::decode(bytes.clone()).unwrap();
     assert_eq!(message, sample_append());
 
-    let parts = message.encode(&[]);
+    let parts = message.encode();
     assert_eq!(parts.concat(), bytes);
     assert!(inside(&message.raft.entries[2].data, &bytes));
 }
@@ -147,7 +147,10 @@ fn long_entries_are_not_copied_and_only_new_batches_lend_their_checksum() {
     }
     message.mark_newly_proposed(LogIndex(45));
 
-    let parts = message.encode(b"prefix");
+    let mut buffer = bytes::BytesMut::from(&b"prefix"[..]);
+    let mut parts = corelog_base::GatheredBytes::default();
+    message.encode_to(&mut buffer, &mut parts);
+    parts.push_buffer(&mut buffer);
     let encoded = parts.concat();
     assert_eq!(parts.crc(), crc32c(&encoded));
 

@@ -145,7 +145,11 @@ fn a_message_for_an_earlier_assignment_is_ignored() {
 
 /// Returns member 11 as the leader of term 2. Its opening entry was committed with replica 12.
 pub(crate) fn leader_of_three() -> Consensus {
-    let mut consensus = one_of_three();
+    elect(one_of_three())
+}
+
+/// Makes the follower from [`one_of_three`] the leader of term 2.
+fn elect(mut consensus: Consensus) -> Consensus {
     let campaign = run_turn(&mut consensus, ConsensusInput::Campaign { group: GROUP });
     assert_eq!(campaign, ["Candidate 1 end 3", "send", "send"]);
 
@@ -497,4 +501,29 @@ fn a_member_votes_until_its_new_log_is_there() {
     assert_eq!((hard_state.term, hard_state.vote), (Term(2), 12));
     assert_eq!(state_loss, StateLoss::Nothing);
     assert_eq!(consensus.configuration(GROUP), None);
+}
+
+/// The leader is elected after an even or an odd number of ticks of its core.
+#[test]
+fn all_leaders_of_a_core_send_their_heartbeats_in_the_same_ticks() {
+    for earlier_ticks in 0..2 {
+        let mut consensus = one_of_three();
+        for _ in 0..earlier_ticks {
+            run_turn(&mut consensus, ConsensusInput::Tick);
+        }
+        let mut consensus = elect(consensus);
+
+        // No follower responds, so check-quorum ends the leadership at its second round.
+        let mut heartbeat_ticks = Vec::new();
+        let mut tick = earlier_ticks;
+        while consensus.leading_engine(GROUP).is_some() {
+            tick += 1;
+            if run_turn(&mut consensus, ConsensusInput::Tick).contains(&"send".to_owned()) {
+                heartbeat_ticks.push(tick);
+            }
+        }
+
+        assert_eq!(heartbeat_ticks[..5], [2, 4, 6, 8, 10]);
+        assert_eq!(tick - earlier_ticks, 20);
+    }
 }

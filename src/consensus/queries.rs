@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use corelog_base::{GroupId, LogIndex, Monotonic, NodeId, RaftMember, Term};
+use smallvec::SmallVec;
 
 use crate::api::{RaftStatus, StateLoss};
 use crate::configuration::Configuration;
@@ -33,9 +34,9 @@ impl Consensus {
         group: GroupId,
         now: Monotonic,
         lag_max: Duration,
-    ) -> Vec<RaftStatus> {
+    ) -> SmallVec<[RaftStatus; 3]> {
         let Some(engine) = self.leading_engine(group) else {
-            return Vec::new();
+            return SmallVec::new();
         };
 
         let lag_max = engine.peer_timeout(lag_max, now);

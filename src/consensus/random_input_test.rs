@@ -137,7 +137,7 @@ impl RandomDriver {
         }
 
         let message = PeerMessage::new(GROUP, raft).with_piggyback_words(words);
-        let bytes = Bytes::from(message.encode(&[]).concat());
+        let bytes = Bytes::from(message.encode().concat());
         let node = NodeId(1 + self.random.below(5) as i32);
         let message = PeerMessage::decode(bytes).ok()?;
         Some(ConsensusInput::Peer(message.with_sender(node)))
@@ -329,7 +329,7 @@ impl RandomDriver {
                     self.coverage.snapshots += u64::from(stopped.is_some());
                     group_exists &= stopped.is_none();
                 }
-                ConsensusOutput::Send { message, .. } => drop(message.encode(&[])),
+                ConsensusOutput::Send { message, .. } => drop(message.encode()),
                 ConsensusOutput::Durable { .. }
                 | ConsensusOutput::LeaderReady { .. }
                 | ConsensusOutput::ProposalRefused { .. }

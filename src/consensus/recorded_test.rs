@@ -118,7 +118,7 @@ fn each_bit_of_the_status_has_a_sample() {
 }
 
 fn encode(message: &PeerMessage) -> Vec<u8> {
-    message.encode(&[]).concat()
+    message.encode().concat()
 }
 
 fn decode(bytes: &[u8]) -> Option<PeerMessage> {

@@ -213,7 +213,7 @@ impl Simulation {
         }
 
         let to = node_index_of(message.to());
-        let bytes = Bytes::from(message.encode(&[]).concat());
+        let bytes = Bytes::from(message.encode().concat());
         self.trace = crc32c_append(self.trace, &bytes);
 
         if self.random.chance(10) {

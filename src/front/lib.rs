@@ -26,7 +26,7 @@ pub use access::{AccessControl, AclAction, ClientIdentity, RequiredAcls, report_
 pub use connection::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, RequestsSample};
 pub use connection::{
     ClientListener, ConnectionRegistry, ListenerBudget, ListenerCounters, ListenerOptions, Reply,
-    ResponseMemory, Started, Task,
+    ResponseMemory, Task,
 };
 pub use connection::{LendingCounters, ListenerMeshEnd, build_listener_mesh};
 pub use linger::linger;

@@ -253,11 +253,12 @@ impl PeerTransport {
 
 impl corelog_broker::BrokerTransport for PeerTransport {
     fn send(&self, to: NodeId, core: CoreId, traffic: FramePriority, frame: GatheredBytes) -> bool {
-        let class = match traffic {
-            FramePriority::Urgent => TrafficClass::Urgent,
-            FramePriority::Bulk => TrafficClass::Bulk,
+        let outcome = match traffic {
+            FramePriority::Urgent => self.peers.send(to, core, TrafficClass::Urgent, frame),
+            FramePriority::Bulk => self.peers.send(to, core, TrafficClass::Bulk, frame),
+            FramePriority::FollowerResponse => self.peers.send_response(to, core, frame),
         };
-        self.peers.send(to, core, class, frame) == SendOutcome::Queued
+        outcome == SendOutcome::Queued
     }
 
     fn has_connection_to(&self, node: NodeId) -> bool {

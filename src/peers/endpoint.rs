@@ -24,6 +24,7 @@ use crate::query::Introduction;
 use crate::receiver::{DropReason, FrameReceiver, PeerReachability, SendOutcome, TrafficClass};
 use crate::refusal::PeerRefusal;
 use crate::relay::RelayMailboxes;
+use crate::send_queue::SendQueue;
 use crate::traffic::TrafficCounters;
 
 /// One core's endpoint for exchanging frames with the cores of other nodes. Clones share it.
@@ -214,12 +215,23 @@ impl PeerEndpoint {
         parts: impl Into<GatheredBytes>,
     ) -> SendOutcome {
         let target = LinkTarget { node: to, core, class };
-        let sent = self.0.route(target, parts.into());
+        self.0.count_if_dropped(to, self.0.route(target, parts.into()))
+    }
 
-        if let SendOutcome::Dropped(reason) = sent {
-            self.0.record_dropped(to, 1, reason);
-        }
-        sent
+    /// Sends an urgent frame on the connection that brings the bulk frames of that core, so that
+    /// TCP's acknowledgements travel with both. Without such a connection, or while attempts to
+    /// connect to that core fail, it is like [`PeerEndpoint::send`]. The frame may arrive at
+    /// another core of the node.
+    ///
+    /// Version 0.6 discards these frames.
+    pub fn send_response(
+        &self,
+        to: NodeId,
+        core: CoreId,
+        parts: impl Into<GatheredBytes>,
+    ) -> SendOutcome {
+        let target = LinkTarget { node: to, core, class: TrafficClass::Urgent };
+        self.0.count_if_dropped(to, self.0.route_response(target, parts.into()))
     }
 
     /// Returns this core's traffic counters for each known node.
@@ -300,6 +312,7 @@ impl EndpointInner {
         hello: &Hello,
         direction: ConnectionDirection,
         liveness: &ConnectionLiveness,
+        queue: &Shared<SendQueue>,
     ) -> Result<u64, PeerRefusal> {
         let (stale, reachability) = self.table.with(|table| {
             let stale = table.remove_stale_connections(hello);
@@ -310,8 +323,9 @@ impl EndpointInner {
         stale.iter().for_each(|liveness| liveness.stop.notify());
         self.notify_reachability(hello.node, reachability);
 
-        let added =
-            self.table.with(|table| table.add_connection(hello, direction, liveness.clone()))?;
+        let added = self.table.with(|table| {
+            table.add_connection(hello, direction, liveness.clone(), queue.clone())
+        })?;
         // Don't stop a replaced outgoing connection: its link has one `stop` for the old and the
         // new one.
         if let (Some(replaced), ConnectionDirection::In) = (added.replaced, direction) {
@@ -362,6 +376,14 @@ impl EndpointInner {
         {
             receiver.on_frames_lost(node);
         }
+    }
+
+    /// Passes the outcome of a send through, and counts its frame if that was dropped.
+    fn count_if_dropped(&self, node: NodeId, outcome: SendOutcome) -> SendOutcome {
+        if let SendOutcome::Dropped(reason) = outcome {
+            self.record_dropped(node, 1, reason);
+        }
+        outcome
     }
 
     /// Counts frames that were not sent, and logs the start of an outage.

@@ -125,8 +125,10 @@ impl FrameDecoder {
         }
 
         let fits = bytes.capacity() >= wanted.max(buffered + CHUNK_FREE_BYTES_MIN);
-        // The same chunk is reused as soon as no frame refers to it.
-        if fits || bytes.try_reclaim(CHUNK_BYTES - buffered) {
+        // The same chunk is reused as soon as no frame refers to it. If that moves no bytes, its
+        // start is preferred, because the CPU may still have it in its cache.
+        let is_rewound = buffered == 0 && bytes.try_reclaim(CHUNK_BYTES);
+        if is_rewound || fits || bytes.try_reclaim(CHUNK_BYTES - buffered) {
             return bytes;
         }
         copy_with_capacity(&bytes, CHUNK_BYTES)

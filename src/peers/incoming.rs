@@ -1,52 +1,29 @@
-//! Accepts connections from peers, and receives their frames.
+//! Accepts connections from peers, and serves each until it closes.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
-use corelog_rt::{Credits, Listener, Notify, Stream, TcpStream, timeout};
+use corelog_rt::{Credits, Listener, Notify, Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
 use futures_lite::future::or;
 
 use crate::credentials::{TlsHandshakeFailure, accept_optional_tls};
 use crate::endpoint::EndpointInner;
-use crate::frame::{COUNTER_BYTES, FRAME_HEADER_BYTES, encode_heartbeat};
-use crate::frame_decoder::{FrameDecoder, FrameStart, InvalidFrame};
+use crate::exchange::FrameExchange;
+use crate::frame::encode_heartbeat;
 use crate::handshake::{HANDSHAKE_TIMEOUT, PeerConnectError};
 use crate::head::HEAD_BYTES;
 use crate::hello::Hello;
 use crate::liveness::ConnectionLiveness;
 use crate::peer_table::ConnectionDirection;
-use crate::receiver::{FrameReservation, ReceivedFrame, TrafficClass};
+use crate::send_queue::SendQueue;
 
 /// How many handshakes may run at a time. Further connections wait in the kernel's backlog.
 const PENDING_HANDSHAKES_MAX: u64 = 256;
 /// The pause after a failed accept, which means a lack of descriptors or kernel memory.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The reason why an incoming connection delivers no more frames.
-enum ReceiveEnd {
-    /// The connection has failed, or one side has closed it.
-    Closed,
-    /// The peer has sent an invalid frame.
-    Invalid(InvalidFrame),
-}
-
-impl From<io::Error> for ReceiveEnd {
-    fn from(_: io::Error) -> Self {
-        Self::Closed
-    }
-}
-
-impl From<InvalidFrame> for ReceiveEnd {
-    fn from(defect: InvalidFrame) -> Self {
-        Self::Invalid(defect)
-    }
-}
 
 impl EndpointInner {
     /// Accepts connections, and spawns a task for each. Never returns.
@@ -142,8 +119,8 @@ impl EndpointInner {
         }
     }
 
-    /// Registers an authenticated connection, and sends `proof`. Then receives frames and sends
-    /// heartbeats until the connection closes.
+    /// Registers an authenticated connection, and sends `proof`. Then receives frames, and sends
+    /// responses and heartbeats, until the connection closes.
     async fn serve_connection(
         self: &Rc<Self>,
         stream: &MaybeTls<TcpStream>,
@@ -151,7 +128,9 @@ impl EndpointInner {
         proof: [u8; HEAD_BYTES],
     ) {
         let liveness = ConnectionLiveness::new(Notify::new(), Notify::new());
-        let id = match self.register_connection(hello, ConnectionDirection::In, &liveness) {
+        let responses = Shared::new(SendQueue::new(self.options.queue_bytes_max));
+        let direction = ConnectionDirection::In;
+        let id = match self.register_connection(hello, direction, &liveness, &responses) {
             Ok(id) => id,
             Err(refusal) => {
                 self.log_refusal(Some(stream.peer_addr()), Some(hello.node), refusal);
@@ -161,137 +140,21 @@ impl EndpointInner {
             }
         };
 
-        let proof = proof.to_vec().into();
-        let heartbeats = async {
-            let mut next = vec![proof];
-            while stream.send(next).await.is_ok() {
-                while !liveness.take_heartbeat_due() {
-                    liveness.wake.notified().await;
-                }
-                next = vec![encode_heartbeat()];
+        let exchange = FrameExchange { endpoint: self, stream, hello, liveness: &liveness };
+        let sending = async {
+            if stream.send(vec![proof.to_vec().into()]).await.is_ok() {
+                exchange.send_frames(&responses, encode_heartbeat, || false).await;
             }
-            Err(ReceiveEnd::Closed)
         };
-
-        let stopped = async {
-            or(liveness.stop.notified(), self.wait_until_revoked(stream)).await;
-            Err(ReceiveEnd::Closed)
-        };
-
-        let receiving = self.receive_frames(stream, hello, &liveness);
-        let Err(ended) = or(stopped, or(receiving, heartbeats)).await;
-        if let ReceiveEnd::Invalid(defect) = ended {
-            let node = hello.node;
-            let core = hello.core;
-            tracing::warn!(%node, %core, bad = ?defect, "closed the connection of a peer that has sent an invalid frame");
-        }
-
+        let stopped = or(liveness.stop.notified(), self.wait_until_revoked(stream));
+        or(stopped, or(exchange.receive_frames(hello.class), sending)).await;
         stream.close();
-        self.unregister_connection(
-            (hello.node, hello.core, hello.class, ConnectionDirection::In),
-            id,
-        );
-    }
 
-    /// Passes each frame of a connection to the receiver. Returns only when the connection ends.
-    async fn receive_frames(
-        &self,
-        stream: &MaybeTls<TcpStream>,
-        hello: &Hello,
-        liveness: &ConnectionLiveness,
-    ) -> Result<Infallible, ReceiveEnd> {
-        let mut decoder = FrameDecoder::new(self.options.frame_bytes_max(hello.class));
-        let (memory, traffic) = self.table.with(|nodes| {
-            let node = nodes.entry(hello.node);
-            (node.bulk_budget.clone(), node.traffic.clone())
-        });
-        let receiver = self.receiver().ok_or(ReceiveEnd::Closed)?;
-
-        loop {
-            let length = match decoder.next_header()? {
-                Some(FrameStart::Frame(length)) => length,
-                Some(FrameStart::Heartbeat) => continue,
-                Some(FrameStart::AgeCounter) => {
-                    let counter = receive_payload(&mut decoder, stream, COUNTER_BYTES, liveness)
-                        .await?
-                        .get_u64_le();
-                    self.with_age(|age| age.record_peer_counter(hello, counter));
-                    continue;
-                }
-                None => {
-                    receive_more(&mut decoder, stream, FRAME_HEADER_BYTES, liveness).await?;
-                    continue;
-                }
-            };
-
-            let reservation = match hello.class {
-                TrafficClass::Urgent => FrameReservation::NONE,
-                TrafficClass::Bulk => reserve_memory(&memory, length, liveness).await,
-            };
-            let bytes = receive_payload(&mut decoder, stream, length, liveness).await?;
-
-            traffic.with(|traffic| {
-                traffic.counters.received_frames += 1;
-                traffic.counters.received_bytes += u64::from(length);
-            });
-            receiver.receive(ReceivedFrame {
-                from: hello.node,
-                core: hello.core,
-                class: hello.class,
-                bytes,
-                reservation,
-            });
+        // Unregister first, so that no reaction to the loss is queued on this connection.
+        self.unregister_connection((hello.node, hello.core, hello.class, direction), id);
+        if let Some(frames) = responses.with(|queue| queue.was_used().then(|| queue.frame_count()))
+        {
+            self.report_lost_frames(hello.node, frames);
         }
     }
-}
-
-/// Receives the payload of the current frame.
-async fn receive_payload<S: Stream>(
-    decoder: &mut FrameDecoder,
-    stream: &S,
-    length: u32,
-    liveness: &ConnectionLiveness,
-) -> Result<Bytes, ReceiveEnd> {
-    loop {
-        match decoder.next_payload(length)? {
-            Some(bytes) => return Ok(bytes),
-            None => receive_more(decoder, stream, length as usize, liveness).await?,
-        }
-    }
-}
-
-/// Does one receive toward a header or payload of `wanted` bytes, and notes that the peer is alive.
-async fn receive_more<S: Stream>(
-    decoder: &mut FrameDecoder,
-    stream: &S,
-    wanted: usize,
-    liveness: &ConnectionLiveness,
-) -> Result<(), ReceiveEnd> {
-    let (received, bytes) = stream.recv(decoder.take_buffer(wanted)).await;
-    decoder.return_buffer(bytes);
-    if received? == 0 {
-        return Err(ReceiveEnd::Closed);
-    }
-    liveness.on_received();
-    Ok(())
-}
-
-/// Reserves a bulk frame's size from its node's budget, before the frame's buffer is allocated.
-/// While this waits, the peer's frames fill the sockets and then its queue.
-async fn reserve_memory(
-    memory: &Credits,
-    length: u32,
-    liveness: &ConnectionLiveness,
-) -> FrameReservation {
-    // A frame that exceeds the whole budget takes all of it.
-    let bytes = u64::from(length).min(memory.total());
-    if let Some(credit) = memory.try_take(bytes) {
-        return FrameReservation::new(credit);
-    }
-
-    // Nothing is read during the wait, so the peer's silence must not close the connection.
-    liveness.set_paused(true);
-    let credit = memory.take(bytes).await;
-    liveness.set_paused(false);
-    FrameReservation::new(credit)
 }

@@ -20,6 +20,7 @@ mod age_file;
 mod age_monitor;
 mod credentials;
 mod endpoint;
+mod exchange;
 mod frame;
 mod frame_decoder;
 mod handshake;

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 
-use bytes::Bytes;
 use corelog_base::{CoreId, GatheredBytes};
 use corelog_rt::{Notify, Shared};
 
@@ -24,7 +23,6 @@ enum LinkPhase {
 
 /// The mutable state that a link's senders share with its task.
 struct LinkState {
-    queue: SendQueue,
     /// The local cores that have sent over this link. Each raises the capacity of the queue.
     senders: BTreeSet<CoreId>,
     phase: LinkPhase,
@@ -40,6 +38,7 @@ struct LinkState {
 #[derive(Clone)]
 pub(crate) struct OutgoingLink {
     state: Shared<LinkState>,
+    pub(crate) queue: Shared<SendQueue>,
     /// The capacity of the queue per sending core.
     bytes_per_sender_max: u64,
     /// Wakes the link's task when there is something to send, or a connection is requested.
@@ -52,13 +51,13 @@ impl OutgoingLink {
     pub(crate) fn new(bytes_max: u64) -> Self {
         Self {
             state: Shared::new(LinkState {
-                queue: SendQueue::new(bytes_max),
                 senders: BTreeSet::new(),
                 phase: LinkPhase::Idle,
                 is_connect_requested: false,
                 has_failed: false,
                 is_closed: false,
             }),
+            queue: Shared::new(SendQueue::new(bytes_max)),
             bytes_per_sender_max: bytes_max,
             wake: Notify::new(),
             stop: Notify::new(),
@@ -71,8 +70,8 @@ impl OutgoingLink {
         let (outcome, should_wake) = self.state.with(|state| {
             state.is_connect_requested = true;
             state.senders.insert(from);
-            let senders = state.senders.len() as u64;
-            state.queue.set_bytes_max(self.bytes_per_sender_max * senders);
+            let bytes_max = self.bytes_per_sender_max * state.senders.len() as u64;
+            self.queue.with(|queue| queue.set_bytes_max(bytes_max));
 
             if state.is_closed {
                 (SendOutcome::Dropped(DropReason::Closed), false)
@@ -80,7 +79,7 @@ impl OutgoingLink {
                 // Wake an idle task, so that later frames may find a connection.
                 let should_wake = state.phase == LinkPhase::Idle;
                 (SendOutcome::Dropped(DropReason::Unreachable), should_wake)
-            } else if state.queue.push(parts, bytes) {
+            } else if self.queue.with(|queue| queue.push(parts, bytes)) {
                 (SendOutcome::Queued, true)
             } else {
                 (SendOutcome::Dropped(DropReason::Full), false)
@@ -101,6 +100,11 @@ impl OutgoingLink {
     /// Returns whether the last attempt to connect has failed.
     pub(crate) fn has_failed(&self) -> bool {
         self.state.with(|state| state.has_failed)
+    }
+
+    /// Returns whether the link neither has a connection nor tries to get one.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.state.with(|state| state.phase == LinkPhase::Idle)
     }
 
     /// Requests a connection although there is nothing to send.
@@ -139,8 +143,8 @@ impl OutgoingLink {
     pub(crate) async fn wait_for_demand(&self) -> bool {
         loop {
             let next = self.state.with(|state| {
-                let is_needed =
-                    std::mem::take(&mut state.is_connect_requested) || !state.queue.is_empty();
+                let has_frames = !self.queue.with(|queue| queue.is_empty());
+                let is_needed = std::mem::take(&mut state.is_connect_requested) || has_frames;
                 state.phase = if is_needed { LinkPhase::Connecting } else { LinkPhase::Idle };
                 (is_needed || state.is_closed).then_some(!state.is_closed)
             });
@@ -163,18 +167,16 @@ impl OutgoingLink {
     /// Records that the connection has closed, and returns how many frames were lost in mid-send.
     /// Queued frames stay.
     pub(crate) fn on_disconnected(&self) -> u64 {
-        self.state.with(|state| {
-            state.phase = LinkPhase::Connecting;
-            state.queue.finish_batch()
-        })
+        self.state.with(|state| state.phase = LinkPhase::Connecting);
+        self.queue.with(SendQueue::finish_batch)
     }
 
     /// Records a failed attempt, drops all queued frames, and returns their number.
     pub(crate) fn on_connect_failed(&self) -> u64 {
-        let dropped = self.state.with(|state| {
-            state.has_failed = true;
-            std::mem::replace(&mut state.queue, SendQueue::new(self.bytes_per_sender_max))
-        });
+        self.state.with(|state| state.has_failed = true);
+
+        let empty = SendQueue::new(self.bytes_per_sender_max);
+        let dropped = self.queue.with(|queue| std::mem::replace(queue, empty));
         // The frames are dropped outside the borrow, because the owner of their memory may call
         // back into this link.
         dropped.frame_count()
@@ -185,15 +187,5 @@ impl OutgoingLink {
         self.state.with(|state| state.phase = LinkPhase::BackingOff);
         futures_lite::future::or(self.stop.notified(), delay).await;
         self.state.with(|state| state.phase = LinkPhase::Connecting);
-    }
-
-    /// Takes the buffers for one send. Empty if no frame is queued.
-    pub(crate) fn take_batch(&self) -> Vec<Bytes> {
-        self.state.with(|state| state.queue.take_batch())
-    }
-
-    /// Releases the last batch after it was sent, and returns its number of frames.
-    pub(crate) fn finish_batch(&self) -> u64 {
-        self.state.with(|state| state.queue.finish_batch())
     }
 }

@@ -21,7 +21,7 @@ pub struct TransportOptions {
     /// The memory for bulk frames from one node. A frame counts from its header until its
     /// [`crate::FrameReservation`] is dropped.
     pub received_bulk_bytes_max: u64,
-    /// The capacity of the send queue to one remote core, per traffic class.
+    /// The capacity of the send queue to one remote core, per traffic class and for responses.
     pub queue_bytes_max: u64,
     /// The limit on incoming connections. Each core of another node opens up to two.
     pub connections_max: u32,

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
 use corelog_base::{CoreId, NodeId};
 use corelog_rt::{Shared, Stream, TcpStream, timeout};
 use corelog_tls_stream::MaybeTls;
@@ -14,6 +13,7 @@ use futures_lite::future::or;
 
 use crate::credentials::{TlsHandshakeFailure, dial_tls};
 use crate::endpoint::EndpointInner;
+use crate::exchange::FrameExchange;
 use crate::frame::{encode_counter_heartbeat, encode_heartbeat};
 use crate::handshake::{HANDSHAKE_TIMEOUT, PeerConnectError};
 use crate::hello::Hello;
@@ -22,7 +22,6 @@ use crate::liveness::{ConnectionLiveness, TICK_INTERVAL};
 use crate::mutual_tls::{MutualTls, PeerTlsStage, PlaintextGuard};
 use crate::peer_table::ConnectionDirection;
 use crate::receiver::TrafficClass;
-use crate::traffic::TrafficTracker;
 
 /// The pause after the first failed attempt. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
@@ -36,8 +35,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest time between two attempts of a node that has something to send, even while the
 /// target machine is off.
 pub const REDIAL_INTERVAL_MAX: Duration = CONNECT_TIMEOUT.saturating_add(BACKOFF_MAX);
-/// The size of the buffer into which an outgoing connection receives the peer's heartbeats.
-const HEARTBEAT_BUFFER_BYTES: usize = 64;
 
 /// The remote core and the traffic class of an outgoing link.
 #[derive(Clone, Copy, Debug)]
@@ -208,9 +205,12 @@ impl EndpointInner {
         loop {
             let liveness = ConnectionLiveness::new(link.wake.clone(), link.stop.clone());
             link.on_connected();
-            let Ok(id) =
-                self.register_connection(&connection.hello, ConnectionDirection::Out, &liveness)
-            else {
+            let Ok(id) = self.register_connection(
+                &connection.hello,
+                ConnectionDirection::Out,
+                &liveness,
+                &link.queue,
+            ) else {
                 break;
             };
             connection_id = Some(id);
@@ -262,15 +262,17 @@ impl EndpointInner {
             std::future::pending().await
         };
 
-        let traffic = self.table.with(|table| table.entry(to.node).traffic.clone());
+        let exchange = FrameExchange { endpoint: self, stream, hello: &connection.hello, liveness };
         let heartbeat = || {
             let counter = self.with_age(|age| age.heartbeat_counter(to.node));
             counter.flatten().map_or_else(encode_heartbeat, encode_counter_heartbeat)
         };
         let is_replaced = || next.with(|next| next.is_some());
-        let sending = send_loop(stream, link, liveness, &traffic, heartbeat, is_replaced);
+        let sending = exchange.send_frames(&link.queue, heartbeat, is_replaced);
 
-        let ending = or(receive_heartbeats(stream, liveness), self.wait_until_revoked(stream));
+        // Only responses and heartbeats return, whatever the class of the link.
+        let ending =
+            or(exchange.receive_frames(TrafficClass::Urgent), self.wait_until_revoked(stream));
         or(or(ending, preparing), sending).await;
 
         self.finish_handshake(to, next.with(Option::take)?, None).await.ok()
@@ -314,52 +316,4 @@ fn log_connect_failure(
     };
     tracing::info!(node = %to.node, %address, "cannot connect to a peer: {error}");
     true
-}
-
-/// Sends batches of queued frames and due heartbeats, until a send fails or the connection is
-/// replaced.
-async fn send_loop<S: Stream>(
-    stream: &S,
-    link: &OutgoingLink,
-    liveness: &ConnectionLiveness,
-    traffic: &Shared<TrafficTracker>,
-    heartbeat: impl Fn() -> Bytes,
-    is_replaced: impl Fn() -> bool,
-) {
-    while !is_replaced() {
-        let mut parts = link.take_batch();
-        if liveness.take_heartbeat_due() {
-            parts.push(heartbeat());
-        }
-        if parts.is_empty() {
-            link.wake.notified().await;
-            continue;
-        }
-
-        let bytes: usize = parts.iter().map(Bytes::len).sum();
-        if stream.send(parts).await.is_err() {
-            return;
-        }
-
-        let frames = link.finish_batch();
-        traffic.with(|traffic| {
-            traffic.counters.sent_frames += frames;
-            traffic.counters.sent_bytes += bytes as u64;
-        });
-    }
-}
-
-/// Reads the peer's heartbeats, which are all that it sends here. Returns once the connection
-/// closes.
-async fn receive_heartbeats<S: Stream>(stream: &S, liveness: &ConnectionLiveness) {
-    let mut buf = BytesMut::with_capacity(HEARTBEAT_BUFFER_BYTES);
-    loop {
-        buf.clear();
-        let (received, returned) = stream.recv(buf).await;
-        buf = returned;
-        if !matches!(received, Ok(1..)) {
-            return;
-        }
-        liveness.on_received();
-    }
 }

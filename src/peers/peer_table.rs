@@ -15,9 +15,11 @@ use crate::options::TransportOptions;
 use crate::outgoing::LinkTarget;
 use crate::receiver::{DropReason, PeerReachability, TrafficClass};
 use crate::refusal::PeerRefusal;
+use crate::relay::carrier_of;
+use crate::send_queue::SendQueue;
 use crate::traffic::{LoggedRefusals, TrafficTracker};
 
-/// The side that has opened a connection, which is also the side that sends frames on it.
+/// The side that has opened a connection. The other side sends only responses on it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum ConnectionDirection {
     /// This core has connected.
@@ -38,6 +40,8 @@ struct OpenConnection {
     /// The process id in the peer's hello.
     process: [u8; 3],
     liveness: ConnectionLiveness,
+    /// The frames that this core has yet to send on the connection.
+    queue: Shared<SendQueue>,
 }
 
 /// One core's state for another node: its addresses, links, memory budget and reachability.
@@ -213,6 +217,7 @@ impl PeerTable {
         hello: &Hello,
         direction: ConnectionDirection,
         liveness: ConnectionLiveness,
+        queue: Shared<SendQueue>,
     ) -> Result<ConnectionAdded, PeerRefusal> {
         let key = (hello.node, hello.core, hello.class, direction);
         let is_new = !self.connections.contains_key(&key);
@@ -229,8 +234,13 @@ impl PeerTable {
 
         self.incoming_count += u32::from(is_new_incoming);
         let id = self.next_id();
-        let connection =
-            OpenConnection { id, incarnation: hello.incarnation, process: hello.process, liveness };
+        let connection = OpenConnection {
+            id,
+            incarnation: hello.incarnation,
+            process: hello.process,
+            liveness,
+            queue,
+        };
         let replaced = self.connections.insert(key, connection);
         if replaced.is_some() {
             self.registry.remove_connection(hello.node);
@@ -270,6 +280,21 @@ impl PeerTable {
         self.incoming_count -= u32::from(key.3 == ConnectionDirection::In);
         self.entry(key.0).connection_count -= 1;
         Some(connection)
+    }
+
+    /// Returns the send queue of the connection that brings the bulk frames of a remote core, and
+    /// the signal that wakes its sender. That is the core's own connection, or its carrier's.
+    pub(crate) fn response_path(
+        &self,
+        node: NodeId,
+        core: CoreId,
+        local_core: CoreId,
+    ) -> Option<(Shared<SendQueue>, Notify)> {
+        let from =
+            |core| self.connections.get(&(node, core, TrafficClass::Bulk, ConnectionDirection::In));
+        let connection =
+            from(core).or_else(|| from(carrier_of(local_core, self.nodes.get(&node)?.cores)?))?;
+        Some((connection.queue.clone(), connection.liveness.wake.clone()))
     }
 
     /// Returns each node whose reachability is known.

@@ -57,7 +57,8 @@ pub enum PeerReachability {
 /// send.
 pub trait FrameReceiver: 'static {
     /// Handles one frame. The frames of one core and traffic class arrive in the order sent, each
-    /// at most once. Some may be missing after a lost connection.
+    /// at most once. Some may be missing after a lost connection. Responses have an order of their
+    /// own, which holds while their connection stays open.
     fn receive(&self, frame: ReceivedFrame);
     /// Is called when a node has become reachable or unreachable.
     fn on_reachability_changed(&self, node: NodeId, reachability: PeerReachability);

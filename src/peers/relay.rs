@@ -26,6 +26,12 @@ pub fn connections_between_max(cores: u16, other_cores: u16) -> u64 {
     4 * (u64::from(cores) + u64::from(other_cores)).saturating_sub(1)
 }
 
+/// Returns the one core of a node with `cores` cores that connects to the remote core `to`. `None`
+/// for core 0, to which every core connects.
+pub(crate) fn carrier_of(to: CoreId, cores: u16) -> Option<CoreId> {
+    if to.0 == 0 { None } else { to.0.checked_rem(cores).map(CoreId) }
+}
+
 /// One mailbox per local core, through which the other cores hand it frames to send. Clones share
 /// the mailboxes.
 #[derive(Clone)]
@@ -80,8 +86,7 @@ impl RelayMailboxes {
     /// `from` connects directly.
     pub(crate) fn carrier(&self, from: CoreId, to: CoreId) -> Option<CoreId> {
         let cores = u16::try_from(self.0.len()).expect("`new` takes the number of cores as a u16");
-        let carrier = CoreId(to.0 % cores);
-        (to.0 != 0 && carrier != from).then_some(carrier)
+        carrier_of(to, cores).filter(|carrier| *carrier != from)
     }
 
     /// Lets the mailbox of `core` accept frames.

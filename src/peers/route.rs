@@ -1,4 +1,5 @@
-//! Routes an outgoing frame to this core's own link, or to a carrier core (see [`crate::relay`]).
+//! Routes an outgoing frame to this core's own link, to a carrier core (see [`crate::relay`]), or
+//! to a connection that the peer has opened.
 
 use std::rc::Rc;
 
@@ -7,16 +8,13 @@ use corelog_base::{GatheredBytes, NodeId};
 use crate::endpoint::EndpointInner;
 use crate::link::OutgoingLink;
 use crate::outgoing::LinkTarget;
-use crate::receiver::{DropReason, SendOutcome};
+use crate::receiver::{DropReason, SendOutcome, TrafficClass};
 use crate::relay::{OutgoingFrame, RelayMailboxes, RelayOutcome};
 
 impl EndpointInner {
     /// Checks a frame's size, and queues it on this core's link or at its carrier core.
     pub(crate) fn route(self: &Rc<Self>, to: LinkTarget, parts: GatheredBytes) -> SendOutcome {
-        let bytes_max = self.options.frame_bytes_max(to.class);
-        let Some(bytes) =
-            u32::try_from(parts.total_bytes()).ok().filter(|length| *length <= bytes_max)
-        else {
+        let Some(bytes) = self.checked_length(to.class, &parts) else {
             return SendOutcome::Dropped(DropReason::TooLong);
         };
 
@@ -36,6 +34,56 @@ impl EndpointInner {
             RelayOutcome::Full => SendOutcome::Dropped(DropReason::Full),
             RelayOutcome::Closed(frame) => self.enqueue(frame),
         }
+    }
+
+    /// Queues a frame on the connection that brings the target's bulk frames. Without one, or if
+    /// this node can't connect to the target, routes it like any other frame.
+    ///
+    /// A leader that no node can connect to must lose its quorum, because it gets no requests.
+    pub(crate) fn route_response(
+        self: &Rc<Self>,
+        to: LinkTarget,
+        parts: GatheredBytes,
+    ) -> SendOutcome {
+        let path = self.table.with(|table| {
+            if table.is_closed {
+                None
+            } else {
+                table.response_path(to.node, to.core, self.local.core)
+            }
+        });
+        let path = path.filter(|_| self.keep_own_connection(to));
+        let (Some((queue, wake)), Some(bytes)) = (path, self.checked_length(to.class, &parts))
+        else {
+            return self.route(to, parts);
+        };
+
+        if !queue.with(|queue| queue.push(parts, bytes)) {
+            return SendOutcome::Dropped(DropReason::Full);
+        }
+        wake.notify();
+        SendOutcome::Queued
+    }
+
+    /// Keeps a connection to the target open, which a candidate needs at once for its vote
+    /// requests. A core whose frames are relayed connects to core 0. Returns `false` if the last
+    /// attempt has failed.
+    fn keep_own_connection(self: &Rc<Self>, to: LinkTarget) -> bool {
+        let carrier = self.relays.get().and_then(|relays| relays.carrier(self.local.core, to.core));
+        let target = if carrier.is_some() { LinkTarget::core_zero(to.node) } else { to };
+
+        self.link(target).is_ok_and(|link| {
+            if link.is_idle() {
+                link.request_connection();
+            }
+            !link.has_failed()
+        })
+    }
+
+    /// Returns the length of a frame, or `None` if it is too long for its class.
+    fn checked_length(&self, class: TrafficClass, parts: &GatheredBytes) -> Option<u32> {
+        let bytes_max = self.options.frame_bytes_max(class);
+        u32::try_from(parts.total_bytes()).ok().filter(|length| *length <= bytes_max)
     }
 
     /// Dials core 0 of `node` unless a connection is open, and fails if the last attempt has

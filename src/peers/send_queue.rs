@@ -1,4 +1,4 @@
-//! The queue of frames for one remote core and traffic class.
+//! The queue of the frames that wait to be sent on one connection.
 
 use std::collections::VecDeque;
 
@@ -36,6 +36,7 @@ pub(crate) struct SendQueue {
     /// The number of frames in the batch being sent.
     sending_frames: u64,
     bytes_max: u64,
+    was_used: bool,
     /// The buffer for headers and copied frames. It is reused once they are sent.
     scratch: BytesMut,
 }
@@ -48,6 +49,7 @@ impl SendQueue {
             sending_bytes: 0,
             sending_frames: 0,
             bytes_max,
+            was_used: false,
             scratch: BytesMut::new(),
         }
     }
@@ -61,12 +63,18 @@ impl SendQueue {
             return false;
         }
         self.used_bytes += cost;
+        self.was_used = true;
         self.frames.push_back(QueuedFrame { parts, bytes });
         true
     }
 
     pub(crate) fn set_bytes_max(&mut self, bytes_max: u64) {
         self.bytes_max = bytes_max;
+    }
+
+    /// Returns whether any frame has ever been queued.
+    pub(crate) fn was_used(&self) -> bool {
+        self.was_used
     }
 
     pub(crate) fn is_empty(&self) -> bool {

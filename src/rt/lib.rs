@@ -44,6 +44,7 @@ mod ports;
 mod probe;
 #[cfg(test)]
 mod real_host;
+mod reusable_timer;
 mod ring;
 mod send_parts;
 mod sys;
@@ -70,6 +71,7 @@ pub use probe::{
     ProbeError, RuntimeChoice, RuntimeKind, choose_runtime, is_memory_backed, probe,
     probe_direct_io, raise_descriptor_limit,
 };
+pub use reusable_timer::ReusableTimer;
 pub use ring::probe_commit_mode;
 pub use task::{Task, join_all, join_limited};
 pub use timeout::{Elapsed, timeout, timeout_at};

@@ -152,6 +152,11 @@ impl Host {
         self.sim.0.with(|world| world.pause(self.index, duration));
     }
 
+    /// Suspends one core for `duration`, as if another thread had taken its CPU.
+    pub fn pause_core(&self, core: CoreId, duration: Duration) {
+        self.sim.0.with(|world| world.pause_core(self.index, core, duration));
+    }
+
     pub fn is_paused(&self) -> bool {
         self.sim.0.with(|world| world.is_paused(self.index))
     }

@@ -384,6 +384,13 @@ impl World {
         self.schedule_at(until, ScheduledEvent::Resume);
     }
 
+    /// Stalls one core of a host for `duration`.
+    pub(crate) fn pause_core(&mut self, host: usize, core: CoreId, duration: Duration) {
+        let (index, until) = (self.core_index(host, core), self.now + duration);
+        self.cores[index].stalled_until = self.cores[index].stalled_until.max(until);
+        self.schedule_at(until, ScheduledEvent::Resume);
+    }
+
     /// Returns whether a core of the host remains stalled for more than 1 ms, which excludes the
     /// random stalls of every core.
     pub(crate) fn is_paused(&self, host: usize) -> bool {

@@ -10,12 +10,12 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, NodeId, TypedRequest};
 use corelog_cluster::StaticBrokerConfig;
 use corelog_log::Log;
-use corelog_rt::local::Receiver;
 use corelog_rt::mesh::Mesh;
 use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 
 use super::peer_response::{response_traffic, to_peer_response};
-use super::pending::PendingRequests;
+use super::pending::{PendingReply, PendingRequests};
+use super::raft_sender::RaftSendBuffers;
 use super::status_exchange::PublishedStatus;
 use super::tier::CoreTier;
 use super::transport::BrokerTransport;
@@ -51,13 +51,14 @@ pub(crate) struct Core {
     /// The number of messages that this core has sent to other cores.
     pub(crate) mesh_messages: Cell<u64>,
     /// The requests that this core has sent and that still wait for a reply.
-    pub(crate) pending: Shared<PendingRequests>,
+    pub(crate) pending: PendingRequests,
     /// The fetchers of this core's consumers, by id. Bounded by the connections and subscriptions.
     pub(crate) fetchers: Shared<IdTable<FetcherState>>,
     /// The credits that bound the requests in transit to each other core, indexed by that core.
     pub(super) channel_credits: Vec<Credits>,
     /// The transport to other nodes.
     pub(super) peers: Box<dyn BrokerTransport>,
+    pub(super) raft_send_buffers: Cell<RaftSendBuffers>,
     /// The nodes that have been sent all of this core's leader announcements.
     pub(super) informed_nodes: Shared<BTreeSet<NodeId>>,
     /// The metrics and the lookup handler that this node offers to other nodes' status pages.
@@ -97,18 +98,6 @@ pub(crate) enum SendPermit {
     OtherCore(CoreId, Credit),
 }
 
-/// Closes the slot of a pending request when dropped, so that a late reply is discarded.
-pub(crate) struct SlotGuard<'a> {
-    core: &'a Core,
-    slot: u64,
-}
-
-impl Drop for SlotGuard<'_> {
-    fn drop(&mut self) {
-        self.core.close_slot(self.slot);
-    }
-}
-
 impl Core {
     /// Returns the core that owns `group` on this node.
     pub(crate) fn owner(&self, group: GroupId) -> CoreId {
@@ -146,7 +135,7 @@ impl Core {
         self: &Rc<Self>,
         to: CoreId,
         request: ShardRequest,
-    ) -> Receiver<ShardReply> {
+    ) -> PendingReply {
         let permit = match self.try_reserve(to) {
             Some(permit) => permit,
             None => {
@@ -174,14 +163,14 @@ impl Core {
         self: &Rc<Self>,
         permit: SendPermit,
         request: ShardRequest,
-    ) -> Receiver<ShardReply> {
+    ) -> PendingReply {
         let SendPermit::OtherCore(to, credit) = permit else {
             let (reply_to, receiver) = self.open_slot();
             self.run(|shard, effects| shard.handle_request(reply_to, request, effects));
             return receiver;
         };
 
-        let (slot, receiver) = self.pending.with(|pending| pending.open(Some((to, credit))));
+        let (slot, receiver) = self.pending.open(Some((to, credit)));
         self.post(to, MeshMessage::Request { slot, request });
 
         // Replies return the credits, but a reply may wait long for a commit. A probe frees the
@@ -221,22 +210,11 @@ impl Core {
         }
     }
 
-    /// Opens a slot for a reply that may come later, and returns its address and its receiver. Call
-    /// [`Core::close_slot`] once the reply is no longer needed.
-    pub(crate) fn open_slot(&self) -> (ReplyTo, Receiver<ShardReply>) {
+    /// Opens a slot for a reply from this core, and returns its address and its receiver.
+    pub(crate) fn open_slot(&self) -> (ReplyTo, PendingReply) {
         let core_id = self.rt.core();
-        let (slot, receiver) = self.pending.with(|pending| pending.open(None));
+        let (slot, receiver) = self.pending.open(None);
         (ReplyTo::local(core_id, slot), receiver)
-    }
-
-    /// Removes a pending request. A later reply to `slot` is discarded.
-    pub(crate) fn close_slot(&self, slot: u64) {
-        drop(self.pending.with(|pending| pending.take(slot)));
-    }
-
-    /// Returns a guard that closes `slot` when dropped.
-    pub(crate) fn guard_slot(&self, slot: u64) -> SlotGuard<'_> {
-        SlotGuard { core: self, slot }
     }
 
     /// Runs one step on the shard, and then executes the step's effects.
@@ -266,10 +244,8 @@ impl Core {
     /// Delivers a reply to its requester, which may be on this core, another core or another node.
     pub(crate) fn deliver_reply(&self, to: ReplyTo, reply: ShardReply) {
         if to.node.is_some() {
-            if let Some(response) = self.shard.with(|shard| to_peer_response(shard, reply)) {
-                self.respond_to_peer(to, response);
-            }
-            return;
+            let response = self.shard.with(|shard| to_peer_response(shard, reply));
+            return self.respond_to_peer(to, response);
         }
 
         if to.core != self.rt.core() {
@@ -278,10 +254,7 @@ impl Core {
             return;
         }
 
-        if let Some(sender) = self.pending.with(|pending| pending.take(to.slot)) {
-            // The send fails if the requester has stopped waiting.
-            drop(sender.send(reply));
-        }
+        self.pending.deliver(to.slot, reply);
     }
 
     /// Sends a response to the broker that `to` names. If the response is lost, that broker repeats
@@ -297,6 +270,6 @@ impl Core {
     /// requester on another core or node.
     pub(crate) fn is_abandoned(&self, to: ReplyTo) -> bool {
         let is_local = to.node.is_none() && to.core == self.rt.core();
-        is_local && self.pending.with(|pending| pending.is_abandoned(to.slot))
+        is_local && self.pending.is_abandoned(to.slot)
     }
 }

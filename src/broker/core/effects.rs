@@ -4,7 +4,7 @@ use std::mem::take;
 use std::rc::Rc;
 
 use super::core::Core;
-use super::{announce, jobs, peers, watches};
+use super::{announce, jobs, raft_sender, watches};
 use crate::step::effects::Effects;
 use crate::step::message::MeshMessage;
 
@@ -23,7 +23,10 @@ pub(super) fn execute(core: &Rc<Core>, effects: &mut Effects) {
         panic!("{reason}");
     }
 
-    drain(&mut effects.raft_messages, |(to, message)| peers::send_raft(core, to, message));
+    if !effects.raft_messages.is_empty() {
+        raft_sender::send(core, &effects.raft_messages);
+        drain(&mut effects.raft_messages, drop);
+    }
 
     drain(&mut effects.updated_nodes, |node| core.peers.update_node(&node));
     if !effects.removed_nodes.is_empty() || !effects.deleted_groups.is_empty() {

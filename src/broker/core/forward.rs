@@ -33,9 +33,5 @@ pub(crate) async fn call_leader(
     let reply = core.call(owner, request, FORWARDED_WAIT_MAX).await?;
 
     // Convert the local reply, so that callers handle both cases alike.
-    let response = core
-        .shard
-        .with(|shard| peer_response::to_peer_response(shard, reply))
-        .expect("only a coordinator sends a preliminary reply");
-    Ok(response)
+    Ok(core.shard.with(|shard| peer_response::to_peer_response(shard, reply)))
 }

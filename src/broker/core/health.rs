@@ -10,10 +10,10 @@ use std::time::Duration;
 use corelog_base::{CoreId, GroupId, Monotonic, NodeId};
 use corelog_cluster::MetadataImage;
 use corelog_metrics::{Finding, FindingKind, FindingSubject, FindingSummary, Findings};
-use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
 use super::core::Core;
+use super::pending::PendingReply;
 use super::{controller, peers, tier};
 use crate::health::{
     HealthVerdict, NodeReports, StopVerdict, check_may_stop, cluster, local_groups,
@@ -152,7 +152,7 @@ struct PendingCoreReports {
     deadline: Monotonic,
     /// The receiver of each core's report, indexed by core. `None` if the request could not be sent
     /// in time.
-    receivers: Vec<Option<Receiver<ShardReply>>>,
+    receivers: Vec<Option<PendingReply>>,
 }
 
 /// Requests a health report from each core of this node, without waiting for the replies.
@@ -248,12 +248,12 @@ pub(super) async fn call_all(
         let mut pending = Vec::new();
         for &(node, core_id) in &remaining {
             let sent = peers::send_request(core, node, core_id, make_request());
-            if let Some((guard, receiver)) = sent {
-                pending.push(((node, core_id), guard, receiver));
+            if let Some(receiver) = sent {
+                pending.push(((node, core_id), receiver));
             }
         }
 
-        for (target, _guard, receiver) in pending {
+        for (target, receiver) in pending {
             let time_left = deadline.since(core.rt.now());
             if let Ok(reply) = core.wait_for_reply(receiver, time_left).await {
                 replies.insert(target, Some(reply));

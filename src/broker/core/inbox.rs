@@ -33,10 +33,7 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
             MeshMessage::CreditProbe { slot } => {
                 core.post(from, MeshMessage::CreditReturn { slot })
             }
-            MeshMessage::CreditReturn { slot } => {
-                let credits = core.pending.with(|pending| pending.release_credits(from, slot));
-                drop(credits);
-            }
+            MeshMessage::CreditReturn { slot } => core.pending.release_credits(from, slot),
             MeshMessage::WatchNotice(notice) => watches::deliver_notice(core, notice),
             MeshMessage::ChangeWatches(watches, change) => {
                 core.run(|shard, effects| shard.change_watches(&watches, change, effects))
@@ -63,7 +60,7 @@ pub(super) fn handle_mesh_messages(core: &Rc<Core>, from: CoreId, messages: Vec<
             MeshMessage::ElectPreferred(node) => {
                 preferred_election::end_backoff_on_core(core, node)
             }
-            MeshMessage::Raft(message) => step_raft(core, message),
+            MeshMessage::Raft(message) => step_raft(core, *message),
         }
     }
 }
@@ -74,7 +71,7 @@ pub(super) fn route_raft_message(core: &Rc<Core>, message: PeerMessage) {
     if owner == core.rt.core() {
         step_raft(core, message);
     } else {
-        core.post(owner, MeshMessage::Raft(message));
+        core.post(owner, MeshMessage::Raft(Box::new(message)));
     }
 }
 
@@ -107,6 +104,11 @@ pub(crate) fn handle_peer_frame(core: &Rc<Core>, from: NodeId, bytes: Bytes) {
 
     match frame {
         Frame::Raft(message) => route_raft_message(core, message.with_sender(from)),
+        Frame::RaftBundle(messages) => {
+            for message in messages {
+                route_raft_message(core, message.with_sender(from));
+            }
+        }
         Frame::Request { reply_core, slot, request } => {
             let reply_to = ReplyTo { node: Some(from), core: reply_core, slot };
             handle_peer_request(core, reply_to, request);
@@ -133,7 +135,6 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
     let coordinate = |group, request| {
         ShardRequest::Coordinate(ShardCoordinatorRequest {
             group,
-            result_to: reply_to,
             verified: TransactionVerification::Unverified,
             request,
         })
@@ -171,7 +172,7 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
 
 /// Delivers another broker's response to the task that waits for it.
 fn handle_peer_response(core: &Core, from: NodeId, slot: u64, response: PeerResponse) {
-    let Some(call) = core.pending.with(|pending| pending.awaited_call(from, slot)) else {
+    let Some(call) = core.pending.awaited_call(from, slot) else {
         // The requester has given up, or the request was sent before this node restarted.
         return;
     };
@@ -229,7 +230,7 @@ pub(crate) fn handle_reachability_change(core: &Rc<Core>, node: NodeId, is_reach
 
     // Fail the requests to that node now, or they would wait for their timeouts.
     if !is_reachable {
-        drop(core.pending.with(|pending| pending.close_for_node(node)));
+        core.pending.close_for_node(node);
     }
 }
 
@@ -252,6 +253,6 @@ pub(crate) fn handle_lost_frames(core: &Rc<Core>, node: NodeId) {
     // A request may have been queued for a connection that could not be opened. Fail it now, or it
     // would wait for its timeout.
     if !core.can_reach(node) {
-        drop(core.pending.with(|pending| pending.close_for_node(node)));
+        core.pending.close_for_node(node);
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_rt::timeout_at;
+use corelog_rt::ReusableTimer;
 
 use super::core::Core;
 use super::{announce, clock_file, controller, disk_report, permit, tier, witness};
@@ -58,11 +58,13 @@ async fn log_event_loop(core: Rc<Core>) {
 /// Collects the outputs of consensus after every other ready task has run, so that the proposals of
 /// one turn share their appends and messages. This does not flush the disk.
 async fn consensus_flush_loop(core: Rc<Core>) {
+    // Most deadlines are 100 ms away. An earlier one that has passed costs one extra poll.
+    let timer = ReusableTimer::new(&core.rt);
     loop {
         let notified = core.proposals_ready.notified();
         match core.shard.with(|shard| shard.flush_due()) {
             // A notification and a timeout both mean that there is work.
-            Some(due) => drop(timeout_at(&core.rt, due, notified).await),
+            Some(due) => drop(timer.timeout_at(due, notified).await),
             None => notified.await,
         }
 

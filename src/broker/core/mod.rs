@@ -34,6 +34,7 @@ pub(crate) mod peers;
 mod pending;
 mod permit;
 pub(crate) mod preferred_election;
+mod raft_sender;
 #[cfg(test)]
 mod reads_test;
 pub(crate) mod sampling;
@@ -52,6 +53,7 @@ pub(crate) mod witness;
 
 pub(crate) use core::{Core, FetcherState};
 pub(crate) use forward::call_leader;
+pub(crate) use pending::PendingReply;
 pub(crate) use permit::{compare_clocks, ensure_name_lease, wait_for_permit};
 pub(crate) use scatter::{
     SCATTER_WAIT_MAX, remote_leader, route, scatter, store_outcomes, write_markers,

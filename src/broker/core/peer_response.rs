@@ -14,17 +14,14 @@ use crate::{Error, Result};
 /// The largest response for the status page that is sent as urgent traffic.
 const URGENT_STATUS_BYTES_MAX: usize = 256 << 10;
 
-/// Converts a shard's reply to the response for another broker. Returns `None` if the final reply
-/// is still to come.
-pub(super) fn to_peer_response(shard: &Shard, reply: ShardReply) -> Option<PeerResponse> {
-    let response = match reply {
+/// Converts a shard's reply to the response for another broker.
+pub(super) fn to_peer_response(shard: &Shard, reply: ShardReply) -> PeerResponse {
+    match reply {
         ShardReply::Admin(reply) => {
             PeerResponse::Admin { applied: shard.metadata_applied_index(), reply }
         }
         ShardReply::Quorum(quorum) => PeerResponse::Quorum(quorum, Some(shard.time_to_report())),
         ShardReply::Produce(outcomes) => PeerResponse::Produced(outcomes),
-        // The coordinator has only accepted the request. Its reply follows later.
-        ShardReply::CoordinatorAccepted => return None,
         ShardReply::CoordinatorResult(Err(error)) => PeerResponse::Transaction(Err(error)),
         ShardReply::CoordinatorResult(Ok(CoordinatorReply::Transaction(response))) => {
             PeerResponse::Transaction(Ok(response))
@@ -56,10 +53,10 @@ pub(super) fn to_peer_response(shard: &Shard, reply: ShardReply) -> Option<PeerR
         | ShardReply::TierCheck(_)
         | ShardReply::TierOwnership(_)
         | ShardReply::MetadataAwaited(_)
+        | ShardReply::Received
         | ShardReply::Remote(_)
         | ShardReply::Witness(_) => unreachable!("other brokers send no other kind of request"),
-    };
-    Some(response)
+    }
 }
 
 /// Returns the traffic class in which a response is sent.

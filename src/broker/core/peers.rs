@@ -1,17 +1,15 @@
-//! Sends Raft messages and requests to other nodes.
+//! Sends requests to other nodes.
 //!
-//! Any frame may be lost. Raft repeats its messages, and a request fails when it times out or its
-//! connection closes.
+//! Any frame may be lost, so a request fails when it times out or its connection closes.
 
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId};
 use corelog_cluster::core_of;
-use corelog_consensus::PeerMessage;
-use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
-use super::core::{Core, SlotGuard};
+use super::core::Core;
+use super::pending::PendingReply;
 use super::transport::FramePriority;
 use crate::remote::{Call, Frame, PeerRequest, PeerResponse};
 use crate::step::message::ShardReply;
@@ -23,16 +21,6 @@ pub(crate) enum PeerCallError {
     NotSent,
     /// No response arrived. The other node may still have executed the request.
     NoResponse,
-}
-
-/// Sends a Raft message to the core that owns its group on the node `to`.
-pub(crate) fn send_raft(core: &Core, to: NodeId, message: PeerMessage) {
-    let remote_core = remote_owner(core, to, message.group());
-    let traffic =
-        if message.is_append_or_snapshot() { FramePriority::Bulk } else { FramePriority::Urgent };
-
-    // Ignore a failed send, because Raft repeats lost messages.
-    core.peers.send(to, remote_core, traffic, Frame::Raft(message).encode());
 }
 
 /// Returns the core that owns `group` on another node. Assumes the metadata core for a node that
@@ -50,7 +38,7 @@ pub(crate) async fn call_node(
     request: PeerRequest,
     wait_max: Duration,
 ) -> Result<PeerResponse, PeerCallError> {
-    let Some((_guard, receiver)) = send_request(core, node, remote_core, request) else {
+    let Some(receiver) = send_request(core, node, remote_core, request) else {
         return Err(PeerCallError::NotSent);
     };
 
@@ -60,8 +48,8 @@ pub(crate) async fn call_node(
     }
 }
 
-/// Sends a request to a core of another broker. Returns a guard that frees the request's slot when
-/// dropped, and the receiver of the response, which may never arrive.
+/// Sends a request to a core of another broker. Returns the receiver of the response, which may
+/// never arrive.
 ///
 /// Returns `None` if the request was certainly not sent.
 pub(super) fn send_request(
@@ -69,10 +57,9 @@ pub(super) fn send_request(
     node: NodeId,
     remote_core: CoreId,
     request: PeerRequest,
-) -> Option<(SlotGuard<'_>, Receiver<ShardReply>)> {
+) -> Option<PendingReply> {
     let call = request.call();
-    let (slot, receiver) = core.pending.with(|pending| pending.open_for_peer(node, call));
-    let guard = core.guard_slot(slot);
+    let (slot, receiver) = core.pending.open_for_peer(node, call);
 
     // A forwarded append carries records, which must not delay votes and heartbeats.
     let traffic = match call {
@@ -80,9 +67,5 @@ pub(super) fn send_request(
         _ => FramePriority::Urgent,
     };
     let frame = Frame::Request { reply_core: core.rt.core(), slot, request };
-    if !core.peers.send(node, remote_core, traffic, frame.encode()) {
-        return None;
-    }
-
-    Some((guard, receiver))
+    core.peers.send(node, remote_core, traffic, frame.encode()).then_some(receiver)
 }

@@ -229,7 +229,7 @@ async fn poll_members(core: &Rc<Core>, is_enough: HasEnoughResponses) -> Vec<Quo
     }
 
     let collect_responses = poll_fn(|cx| {
-        pending.retain_mut(|(node, (_guard, receiver))| {
+        pending.retain_mut(|(node, receiver)| {
             let Poll::Ready(reply) = Pin::new(receiver).poll(cx) else {
                 return true;
             };

@@ -139,7 +139,7 @@ async fn fetch_remote_offsets(
         }
     }
 
-    for (key, node, (_guard, receiver)) in pending {
+    for (key, node, receiver) in pending {
         let time_left = deadline.since(core.rt.now());
         let reply = core.wait_for_reply(receiver, time_left).await;
         let Ok(ShardReply::Remote(PeerResponse::Offset(lookup))) = reply else {

@@ -60,8 +60,7 @@ async fn submit_timed_batch(bench: &CoreFixture, key: PartitionKey) -> u64 {
         }],
     };
     let began = bench.core.rt.now();
-    let timed =
-        Box::new(RequestTiming { weight: 1, received_at: began, handler_started_at: began });
+    let timed = RequestTiming { weight: 1, received_at: began, handler_started_at: began };
     drop(Broker(bench.core.clone()).submit_timed(request, Some(timed)).await);
     bytes
 }

@@ -6,10 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{CoreId, GroupId, NodeId, TypedRequest};
-use corelog_rt::local::Receiver;
 use corelog_rt::timeout;
 
-use super::core::SlotGuard;
+use super::pending::PendingReply;
 use super::{Core, peers};
 use crate::api::items::MarkerItem;
 use crate::api::{MarkerPart, PartitionKey};
@@ -167,7 +166,7 @@ async fn scatter_gather<I, T>(
 
     for (address, indexes, sent) in pending {
         let mut reply = match sent {
-            Ok(Some((_guard, receiver))) => {
+            Ok(Some(receiver)) => {
                 core.wait_for_reply(receiver, time_left()).await.map(&unpack_reply)
             }
             _ => Err(Error::TimedOut),
@@ -185,24 +184,21 @@ async fn scatter_gather<I, T>(
     outcomes.into_iter().map(|outcome| outcome.expect("every part was refused or sent")).collect()
 }
 
-/// Sends a request to a local or remote core, and returns the receiver of the reply. A remote
-/// response may be lost, so it comes with a guard that closes its slot. Returns `None` if the
-/// request was certainly not sent.
+/// Sends a request to a local or remote core, and returns the receiver of the reply. Returns
+/// `None` if the request was certainly not sent.
 async fn send_to_core(
     core: &Rc<Core>,
     address: CoreAddress,
     request: ShardRequest,
-) -> Option<(Option<SlotGuard<'_>>, Receiver<ShardReply>)> {
+) -> Option<PendingReply> {
     let Some(node) = address.node else {
-        return Some((None, core.send_request(address.core, request).await));
+        return Some(core.send_request(address.core, request).await);
     };
 
     let ShardRequest::WriteMarkers(items) = request else {
         unreachable!("only markers are sent to other nodes")
     };
-    let (guard, receiver) =
-        peers::send_request(core, node, address.core, PeerRequest::Markers(items))?;
-    Some((Some(guard), receiver))
+    peers::send_request(core, node, address.core, PeerRequest::Markers(items))
 }
 
 /// Stores the outcomes of one core's reply at `indexes`. If the whole reply is an error, stores

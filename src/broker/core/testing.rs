@@ -29,28 +29,32 @@ pub(crate) const TOPIC: TopicId = TopicId([3; 16]);
 
 /// The frames that were sent to other nodes, each with its destination.
 type SentFrames = Shared<Vec<(NodeId, Frame)>>;
+/// The priority of each frame that was ever sent.
+type SentPriorities = Shared<Vec<FramePriority>>;
 
 /// A running core under test, with the frames that it has sent.
 pub(crate) struct CoreFixture {
     pub(crate) core: Rc<Core>,
     sent: SentFrames,
+    pub(crate) priorities: SentPriorities,
     /// The setup of the second core, until that core is started.
     second_core_setup: Shared<Option<BrokerSetup>>,
 }
 
 /// A transport that records each frame and delivers none.
-struct RecordingPeers(SentFrames);
+struct RecordingPeers(SentFrames, SentPriorities);
 
 impl BrokerTransport for RecordingPeers {
     fn send(
         &self,
         to: NodeId,
         _core: CoreId,
-        _traffic: FramePriority,
+        traffic: FramePriority,
         frame: GatheredBytes,
     ) -> bool {
         let frame = Frame::decode(frame.concat().into()).expect("it was just encoded");
         self.0.with(|sent| sent.push((to, frame)));
+        self.1.with(|priorities| priorities.push(traffic));
         true
     }
 
@@ -78,6 +82,7 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
     let mut shares = scanned.split_by_core(&journals, 1, |group| core_of(group.group, CORES));
 
     let sent = SentFrames::new(Vec::new());
+    let priorities = SentPriorities::new(Vec::new());
     let mut endpoints = build_mesh(CORES, 1);
     let mut setup = || BrokerSetup {
         node: NODE,
@@ -92,7 +97,7 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
         },
         share: shares.remove(0),
         mesh: endpoints.remove(0),
-        peers: Box::new(RecordingPeers(sent.clone())),
+        peers: Box::new(RecordingPeers(sent.clone(), priorities.clone())),
         local: Arc::new(StaticBrokerConfig::new(NODE)),
         metadata_voters: (1..=node_count).map(member).collect(),
         metadata_learners: Vec::new(),
@@ -109,7 +114,7 @@ async fn open(rt: Runtime, node_count: i32) -> CoreFixture {
     let core = opened.serve().await.unwrap();
 
     let second = Shared::new(Some(setup()));
-    CoreFixture { core, sent, second_core_setup: second }
+    CoreFixture { core, sent, priorities, second_core_setup: second }
 }
 
 /// Returns the record that creates a topic with one partition, whose only replica is on node 1.
@@ -253,9 +258,10 @@ impl CoreFixture {
     pub(crate) fn step_peers<const N: usize>(&self, peers: [(NodeId, &mut Consensus); N]) {
         let sent = self.sent.with(std::mem::take);
         for (node, peer) in peers {
-            let messages = sent.iter().filter_map(|(to, frame)| match frame {
-                Frame::Raft(message) if *to == node => Some(message.clone()),
-                _ => None,
+            let messages = sent.iter().flat_map(|(to, frame)| match frame {
+                Frame::Raft(message) if *to == node => vec![message.clone()],
+                Frame::RaftBundle(messages) if *to == node => messages.clone(),
+                _ => Vec::new(),
             });
             self.deliver_to_peer(peer, messages.collect());
         }

@@ -6,12 +6,15 @@ use corelog_base::{CoreId, GatheredBytes, NodeId};
 use corelog_cluster::NodeRegistration;
 
 /// The traffic class of a frame to another node, which decides whether it may queue behind records.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum FramePriority {
     /// Small frames that must not wait: votes, heartbeats, and most requests and responses.
     Urgent,
     /// Large frames: appends, and pieces of segments.
     Bulk,
+    /// A follower's responses to its leader. They are urgent, and return on the connection of the
+    /// appends. They may arrive at another core of the leader's node.
+    FollowerResponse,
 }
 
 /// The transport over which a core sends frames to other brokers. No method blocks.

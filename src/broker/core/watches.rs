@@ -6,6 +6,7 @@ use std::rc::Rc;
 use corelog_base::{CoreId, GroupId};
 
 use super::core::Core;
+use crate::fetch::NoticeOutcome;
 use crate::step::message::MeshMessage;
 use crate::step::watch::{WatchChange, WatchId, WatchNotice};
 
@@ -16,14 +17,16 @@ pub(super) fn deliver_notice(core: &Core, notice: WatchNotice) {
         return core.post(notice.id.core, MeshMessage::WatchNotice(notice));
     }
 
-    let to_notify = core.fetchers.with(|fetchers| {
-        let fetcher = fetchers.get(notice.id.fetcher)?;
-        let should_wake = fetcher.cursors.with(|cursors| cursors.handle_notice(notice));
-        if should_wake { Some(fetcher.notice_arrived.clone()) } else { None }
-    });
-    if let Some(notice_arrived) = to_notify {
-        notice_arrived.notify();
+    let Some(fetcher) = core.fetchers.with(|fetchers| fetchers.get(notice.id.fetcher).cloned())
+    else {
+        return;
+    };
+    match fetcher.cursors.with(|cursors| cursors.handle_notice(notice)) {
+        NoticeOutcome::Recorded => return,
+        NoticeOutcome::Wake => {}
+        NoticeOutcome::Taken(bytes) => core.shard.with(|shard| shard.count_carried_records(bytes)),
     }
+    fetcher.notice_arrived.notify();
 }
 
 /// Applies `change` to watches, with one message to each core that owns some of their partitions.

@@ -101,7 +101,7 @@ pub(crate) async fn query_witnesses(
     }
 
     let mut reports = Vec::new();
-    for (node, (_guard, receiver)) in pending {
+    for (node, receiver) in pending {
         let time_left = deadline.since(core.rt.now());
         let reply = core.wait_for_reply(receiver, time_left).await;
         if let Ok(ShardReply::Remote(PeerResponse::Witness(report))) = reply {

@@ -6,7 +6,7 @@ use corelog_base::{GroupId, Offset};
 
 use super::budget::{Demand, Grant, PreviousRead};
 use crate::api::{FetchPart, FetchedPartition, RecordLocation};
-use crate::step::watch::WatchNotice;
+use crate::step::watch::{CarriedRecords, WatchNotice};
 use crate::{Error, Result};
 
 /// A consumer's position in one partition, and all that its core knows of the records from there.
@@ -149,8 +149,23 @@ impl Cursor {
         })
     }
 
-    /// Applies a notice. Returns whether it belongs to the watch that follows the last read.
-    pub(super) fn handle_notice(&mut self, notice: WatchNotice) -> bool {
+    /// Whether the records of a notice are what the consumer would get from a read now.
+    pub(super) fn continues_with(&self, generation: u64, records: &CarriedRecords) -> bool {
+        generation == self.watch.generation
+            && records.offset == self.part.offset
+            && self.is_at_unchanged_end()
+    }
+
+    /// Stores the records of a notice as the reply to a read. The watch follows them already.
+    /// They count as a complete read, so the fetch plans no other for this partition.
+    pub(super) fn accept_carried(&mut self, records: CarriedRecords) {
+        self.grant = Some(Grant { bytes: records.fetched.bytes(), min_one_batch: false });
+        self.finish_read(Ok(records.fetched));
+    }
+
+    /// Applies a notice without taking its records. Returns whether it belongs to the watch that
+    /// follows the last read.
+    pub(super) fn handle_notice(&mut self, notice: &WatchNotice) -> bool {
         let follows_last_read =
             matches!(self.watch.state, WatchState::Quiet | WatchState::Counting);
         if !follows_last_read || notice.generation != self.watch.generation {
@@ -158,7 +173,12 @@ impl Cursor {
         }
 
         self.watch.reported_bytes += notice.bytes;
-        self.watch.state = if notice.has_ended { WatchState::Off } else { WatchState::Counting };
+        self.watch.state = match notice {
+            WatchNotice { has_ended: true, .. } => WatchState::Off,
+            // The watch now follows records that this cursor lacks.
+            WatchNotice { carried: Some(_), .. } => WatchState::Outdated,
+            _ => WatchState::Counting,
+        };
         true
     }
 

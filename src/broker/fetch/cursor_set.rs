@@ -2,6 +2,7 @@
 
 use corelog_base::{GroupId, IdMap};
 
+use super::UNRESERVED_RESPONSE_BYTES_MAX;
 use super::budget::{Demand, Grant, ResponseLimits, ResponseSpace, grant_round};
 use super::cursor::Cursor;
 use crate::api::items::{FetchItem, SmallList};
@@ -44,6 +45,33 @@ pub(crate) struct CursorSet {
     last_number: u64,
     /// The bytes that notices may still report before the waiting fetch must decide again.
     headroom_bytes: u64,
+    /// The fetch that waits for notices now, if any.
+    waiting: Option<WaitingFetch>,
+    /// Whether the last change was reported while no fetch waited. The records of the next notice
+    /// would then probably be dropped too.
+    was_busy_at_last_notice: bool,
+}
+
+/// What a waiting fetch may take from the notices that carry records.
+#[derive(Clone, Copy)]
+struct WaitingFetch {
+    /// The size that completes the fetch. It takes no fewer bytes, because it holds no records
+    /// while it waits.
+    bytes_min: u64,
+    /// The rest of the memory that a response has without a reservation.
+    free_bytes: u64,
+}
+
+/// What a notice means to its fetcher.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[must_use]
+pub(crate) enum NoticeOutcome {
+    /// A fetch that waits goes on waiting.
+    Recorded,
+    /// A fetch that waits must decide again.
+    Wake,
+    /// The fetch that waits has taken this many bytes of records, and can respond.
+    Taken(u64),
 }
 
 /// A cursor, and its place in the set.
@@ -224,16 +252,45 @@ impl CursorSet {
         self.activate_all(Cursor::outdate_watch);
     }
 
-    /// Applies a notice. Returns whether a fetch that waits must decide again.
-    pub(crate) fn handle_notice(&mut self, notice: WatchNotice) -> bool {
+    /// Lets notices complete a fetch for `bytes_min` bytes with their records, until
+    /// [`CursorSet::end_wait`].
+    pub(crate) fn begin_wait(&mut self, bytes_min: u64) {
+        self.waiting = Some(WaitingFetch { bytes_min, free_bytes: UNRESERVED_RESPONSE_BYTES_MAX });
+    }
+
+    pub(crate) fn end_wait(&mut self) {
+        self.waiting = None;
+    }
+
+    /// Whether new watches should carry records in their notices.
+    pub(crate) fn wants_carried_records(&self) -> bool {
+        !self.was_busy_at_last_notice
+    }
+
+    /// Applies a notice. Its records are dropped unless they complete a fetch that waits now.
+    pub(crate) fn handle_notice(&mut self, mut notice: WatchNotice) -> NoticeOutcome {
         let index = notice.id.cursor;
         let Some(Some(entry)) = self.entries.get_mut(index) else {
-            return false;
+            return NoticeOutcome::Recorded;
         };
+        self.was_busy_at_last_notice = self.waiting.is_none();
+
+        let bytes = notice.carried.as_ref().map_or(0, |records| records.fetched.bytes());
+        if let Some(waiting) = &mut self.waiting
+            && (waiting.bytes_min..=waiting.free_bytes).contains(&bytes)
+            && let Some(records) = notice
+                .carried
+                .take_if(|records| entry.cursor.continues_with(notice.generation, records))
+        {
+            waiting.free_bytes -= bytes;
+            entry.cursor.accept_carried(records);
+            self.activate(index);
+            return NoticeOutcome::Taken(bytes);
+        }
 
         let count_before = entry.cursor.byte_count();
-        if !entry.cursor.handle_notice(notice) {
-            return false;
+        if !entry.cursor.handle_notice(&notice) {
+            return NoticeOutcome::Recorded;
         }
         let added_bytes = match (count_before, entry.cursor.byte_count()) {
             (Some(before), Some(after)) => after.bytes_max() - before.bytes_max(),
@@ -243,7 +300,7 @@ impl CursorSet {
 
         self.activate(index);
         self.headroom_bytes = self.headroom_bytes.saturating_sub(added_bytes);
-        self.headroom_bytes == 0
+        if self.headroom_bytes == 0 { NoticeOutcome::Wake } else { NoticeOutcome::Recorded }
     }
 
     /// Decides whether a fetch for `bytes_min` bytes reads now, or waits for notices.

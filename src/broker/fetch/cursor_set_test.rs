@@ -3,7 +3,7 @@
 use corelog_base::{CoreId, GroupId, LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::budget::ResponseLimits;
-use super::{CursorSet, PlannedRead, WaitDecision};
+use super::{CursorSet, NoticeOutcome, PlannedRead, WaitDecision};
 use crate::Error;
 use crate::api::{
     FetchPart, FetchSource, FetchedPartition, Isolation, PartitionKey, RecordLocation,
@@ -54,6 +54,7 @@ fn notice(read: &PlannedRead, bytes: u64, has_ended: bool) -> WatchNotice {
         generation: read.watch.unwrap().0,
         bytes,
         has_ended,
+        carried: None,
     }
 }
 
@@ -63,7 +64,7 @@ fn only_the_partition_with_a_notice_is_read() {
     assert!(read_next(&mut set).is_empty());
     assert_eq!(set.decide_wait(1), WaitDecision::Wait);
 
-    assert!(set.handle_notice(notice(&reads[1], 70, true)));
+    assert_eq!(set.handle_notice(notice(&reads[1], 70, true)), NoticeOutcome::Wake);
 
     assert_eq!(set.decide_wait(1), WaitDecision::Read);
     assert_eq!(read_next(&mut set), [1]);
@@ -109,7 +110,7 @@ fn a_notice_that_overtakes_its_reply_counts_and_a_dropped_read_is_repeated() {
     set.assign((0..3).map(part).map(Ok));
     let reads = plan(&mut set, Isolation::Uncommitted, 1);
 
-    set.handle_notice(notice(&reads[0], 70, true));
+    let _ = set.handle_notice(notice(&reads[0], 70, true));
     for read in &reads[..2] {
         set.finish_read(read.cursor, Ok(FetchedPartition::default()));
     }
@@ -128,7 +129,7 @@ fn the_notice_of_a_removed_partition_does_not_reach_its_successor() {
     set.finish_read(new[0].cursor, Ok(FetchedPartition::default()));
 
     assert_eq!(new[0].cursor, old[0].cursor);
-    assert!(!set.handle_notice(notice(&old[0], 70, true)));
+    assert_eq!(set.handle_notice(notice(&old[0], 70, true)), NoticeOutcome::Recorded);
     assert_eq!(set.watches(), [(GroupId(1), new[0].cursor)]);
 }
 
@@ -149,8 +150,8 @@ fn watches_are_narrowed_before_their_unreported_bytes_could_complete_the_fetch()
     // Each of the two watches may hold back 249 bytes.
     let (mut set, reads) = at_end(2, 1000);
     assert_eq!(set.decide_wait(1000), WaitDecision::Wait);
-    assert!(!set.handle_notice(notice(&reads[0], 500, false)));
-    assert!(set.handle_notice(notice(&reads[1], 2, false)));
+    assert_eq!(set.handle_notice(notice(&reads[0], 500, false)), NoticeOutcome::Recorded);
+    assert_eq!(set.handle_notice(notice(&reads[1], 2, false)), NoticeOutcome::Wake);
 
     let WaitDecision::Narrow(watches, limits) = set.decide_wait(1000) else {
         panic!("502 bytes are reported, and 498 may be unreported");
@@ -158,6 +159,6 @@ fn watches_are_narrowed_before_their_unreported_bytes_could_complete_the_fetch()
     assert_eq!((watches.len(), limits.threshold_bytes), (2, 124));
     assert_eq!(set.decide_wait(1000), WaitDecision::Wait);
 
-    assert!(set.handle_notice(notice(&reads[0], 498, false)));
+    assert_eq!(set.handle_notice(notice(&reads[0], 498, false)), NoticeOutcome::Wake);
     assert_eq!(set.decide_wait(1000), WaitDecision::Read);
 }

@@ -21,5 +21,5 @@ mod cursor_set_test;
 mod record_memory;
 
 pub(crate) use allowance::ReadAllowance;
-pub(crate) use cursor_set::{CursorSet, PlannedRead, WaitDecision};
+pub(crate) use cursor_set::{CursorSet, NoticeOutcome, PlannedRead, WaitDecision};
 pub use record_memory::{RecordMemory, UNRESERVED_RESPONSE_BYTES_MAX};

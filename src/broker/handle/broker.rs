@@ -167,7 +167,7 @@ impl Broker {
 
     /// Returns the number of this core's requests that wait for a reply, for metrics.
     pub fn pending_request_count(&self) -> usize {
-        self.0.pending.with(|pending| pending.len())
+        self.0.pending.len()
     }
 
     /// Waits until this core is ready to serve: the metadata is applied, and each partition with a

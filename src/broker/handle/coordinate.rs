@@ -146,25 +146,15 @@ impl Broker {
             };
         }
 
-        // A reply may take minutes, as in a rebalance. It gets its own slot, so that the
-        // coordinator can confirm the request at once and free the mesh credit.
-        let (result_to, receiver) = core.open_slot();
-        let guard = core.guard_slot(result_to.slot);
-        let request = ShardRequest::Coordinate(ShardCoordinatorRequest {
-            group,
-            result_to,
-            request,
-            verified,
-        });
-        let accepted = core.send_request(owner, request).await;
-        if accepted.await.is_none() {
-            return Err(Error::NotCoordinator);
+        let request = ShardCoordinatorRequest { group, request, verified };
+        let reply = core.send_request(owner, ShardRequest::Coordinate(request)).await;
+        if !credits.is_empty() {
+            // The reply may take minutes, as in a rebalance.
+            core.send_request(owner, ShardRequest::ConfirmReceipt).await.await;
+            drop(credits);
         }
-        drop(credits);
 
-        let outcome = corelog_rt::timeout(&core.rt, wait_max, receiver).await;
-        drop(guard);
-        match outcome {
+        match corelog_rt::timeout(&core.rt, wait_max, reply).await {
             Ok(Some(ShardReply::CoordinatorResult(reply))) => reply,
             Ok(Some(_)) => unreachable!("only the coordinator replies to this slot"),
             Ok(None) => Err(Error::NotCoordinator),

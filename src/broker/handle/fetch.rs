@@ -2,7 +2,8 @@
 //!
 //! A read that reaches the end of a partition leaves a *watch* on the partition's core. The watch
 //! outlives the fetch, and sends a notice when the partition changes. So a later fetch reads only
-//! the partitions with a notice, and the other cores have no work.
+//! the partitions with a notice, and the other cores have no work. A fetch that waits may get its
+//! records with the notice.
 //!
 //! A fetch passes through these layers:
 //!
@@ -24,7 +25,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_base::{GroupId, TypedRequest};
-use corelog_rt::{BoxFuture, Credit, Notify, Runtime, Shared};
+use corelog_rt::{BoxFuture, Credit, Notify, ReusableTimer, Runtime, Shared};
 use futures_lite::future::or;
 
 use crate::api::items::SmallList;
@@ -48,6 +49,10 @@ pub const FETCH_SLICE_PARTITIONS: usize = 1_000;
 /// The memory that one partition of a fetcher takes on both cores: its cursor, its entries in the
 /// lists of the set, and its watch.
 const WATCHED_PARTITION_BYTES: u64 = 384;
+
+/// How many notices of a watch may carry records before the consumer reads again. That read costs
+/// two more messages, and a consumer that has stopped gets at most this many unused notices.
+const CARRYING_NOTICES_MAX: u8 = 16;
 
 /// The bounds on how long a large batch that waits for memory first holds back other partitions.
 /// Within them, the request's own wait applies.
@@ -77,6 +82,7 @@ impl Broker {
             core: Rc::clone(&self.0),
             state,
             memory_wait: Cell::new(None),
+            timer: ReusableTimer::new(&self.0.rt),
         }
     }
 
@@ -111,6 +117,17 @@ pub struct Fetcher {
     state: FetcherState,
     /// How long the next read waits for memory, if the last one has given up.
     memory_wait: Cell<Option<Duration>>,
+    /// Ends the waits for records.
+    timer: ReusableTimer,
+}
+
+/// Marks a fetch as waiting for notices, until it is dropped.
+struct WaitGuard<'a>(&'a Fetcher);
+
+impl Drop for WaitGuard<'_> {
+    fn drop(&mut self) {
+        self.0.with_cursors(CursorSet::end_wait);
+    }
 }
 
 /// What a fetch has read for its response.
@@ -197,9 +214,7 @@ impl Fetcher {
 
         let rt = &self.core.rt;
         let deadline = rt.turn_time() + options.wait_max;
-        // The timer starts only if the fetch has to wait.
-        let expired = async { rt.sleep_until(deadline).await };
-        let mut wait_end = pin!(or(expired, interrupted));
+        let mut wait_end = pin!(or(self.timer.sleep_until(deadline), interrupted));
 
         loop {
             let has_time_left = self.wait(bytes_min, wait_end.as_mut()).await;
@@ -251,6 +266,8 @@ impl Fetcher {
             !self.with_cursors(|cursors| cursors.holds_batches()),
             "a waiting fetch holds no records"
         );
+        self.with_cursors(|cursors| cursors.begin_wait(bytes_min));
+        let _waiting = WaitGuard(self);
 
         loop {
             match self.with_cursors(|cursors| cursors.decide_wait(bytes_min)) {
@@ -406,6 +423,10 @@ impl Fetcher {
             let mut reads =
                 self.with_cursors(|cursors| cursors.plan_round(due, limits, round, watch_bytes));
             if reads.is_empty() {
+                // Notices may have brought all records of the response.
+                if round == 0 {
+                    bytes = self.with_cursors(|cursors| cursors.truncate(due, limits));
+                }
                 break;
             }
 
@@ -462,10 +483,12 @@ impl Fetcher {
 
     /// Converts a planned read to its form in the request to the partition's core.
     fn shard_read(&self, read: &PlannedRead) -> ShardRead {
+        let wants_carried_records = self.with_cursors(|cursors| cursors.wants_carried_records());
         let watch = read.watch.map(|(generation, limits)| WatchRequest {
             id: self.watch_id(read.cursor),
             generation,
             limits,
+            carrying_notices_max: if wants_carried_records { CARRYING_NOTICES_MAX } else { 0 },
         });
         ShardRead { item: read.item, min_one_batch: read.min_one_batch, watch }
     }

@@ -5,15 +5,14 @@ use std::rc::Rc;
 
 use corelog_base::{CoreId, Monotonic, TypedRequest};
 use corelog_metrics::{Finding, FindingKind, FindingSubject};
-use corelog_rt::local::Receiver;
-use corelog_rt::timeout_at;
+use corelog_rt::ReusableTimer;
 use smallvec::{SmallVec, smallvec};
 
 use crate::api::items::ProduceItem;
 use crate::api::{ProduceRequest, ProducedBatch};
-use crate::core::{Core, route, store_outcomes};
+use crate::core::{Core, PendingReply, route, store_outcomes};
 use crate::sample::RequestTiming;
-use crate::step::message::{ShardProduceRequest, ShardReply};
+use crate::step::message::ShardProduceRequest;
 use crate::step::shard_requests;
 use crate::{Broker, Error, Outcomes};
 
@@ -31,7 +30,7 @@ pub struct SubmittedProduce {
     pub(super) refused: Vec<(usize, Error)>,
     /// One entry per owning core: the indexes of the batches sent to it, and the receiver of its
     /// reply.
-    pub(super) pending_replies: SmallVec<[(PartIndexes, Receiver<ShardReply>); 1]>,
+    pub(super) pending_replies: SmallVec<[(PartIndexes, PendingReply); 1]>,
 }
 
 /// The indexes, within a request, of the batches that go to one core.
@@ -59,7 +58,7 @@ impl Broker {
     pub async fn submit_timed(
         &self,
         request: ProduceRequest,
-        timing: Option<Box<RequestTiming>>,
+        timing: Option<RequestTiming>,
     ) -> SubmittedProduce {
         let now = self.0.rt.turn_time();
         let mut submitted =
@@ -123,14 +122,14 @@ impl SubmittedProduce {
         &mut self,
         request: ProduceRequest,
         now: Monotonic,
-        timing: Option<Box<RequestTiming>>,
+        timing: Option<RequestTiming>,
         mut send: impl FnMut(&mut Self, CoreId, PartIndexes, ShardProduceRequest),
     ) {
         let refusal = write_refusal(&self.core);
         let acks = request.acks;
         let deadline = self.deadline;
         let new_request = |item| ShardProduceRequest {
-            timing: timing.clone(),
+            timing,
             acks,
             wait: now..deadline,
             items: SmallVec::from_buf([item]),
@@ -176,10 +175,17 @@ impl SubmittedProduce {
 
     /// Waits until every batch is committed or refused, at most for the request's timeout. Dropping
     /// the future discards the outcomes, but the batches may still be committed.
-    pub async fn outcomes(mut self) -> Outcomes<ProducedBatch> {
+    pub async fn outcomes(self) -> Outcomes<ProducedBatch> {
+        let timer = ReusableTimer::new(&self.core.rt);
+        self.outcomes_with(&timer).await
+    }
+
+    /// Waits like [`SubmittedProduce::outcomes`], with the timer that the requests of a connection
+    /// share.
+    pub async fn outcomes_with(mut self, timer: &ReusableTimer) -> Outcomes<ProducedBatch> {
         let mut outcomes = Vec::new();
         for (indexes, receiver) in &mut self.pending_replies {
-            let reply = match timeout_at(&self.core.rt, self.deadline, receiver).await {
+            let reply = match timer.timeout_at(self.deadline, receiver).await {
                 Ok(Some(reply)) => {
                     let received = shard_requests::Produce::unpack_reply(reply);
                     // If one core had all batches, its reply is in the order of the request.

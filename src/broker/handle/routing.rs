@@ -1,10 +1,10 @@
 //! The leaders and nodes as they are reported to clients. Where this node has lost a link, the
 //! reports of witnesses fill the gap.
 
-use corelog_base::{NodeId, TopicId};
+use corelog_base::{CoreId, NodeId, TopicId};
 
 use crate::api::{Leadership, PartitionKey, PartitionRoute};
-use crate::core::witness;
+use crate::core::{route, witness};
 use crate::{Broker, RouteChanges};
 
 impl Broker {
@@ -12,6 +12,11 @@ impl Broker {
     /// leader.
     pub fn route(&self, key: PartitionKey) -> PartitionRoute {
         self.0.view(|view| view.partition_route(key))
+    }
+
+    /// Returns the core of this node that serves a partition's requests, if the partition exists.
+    pub fn local_owner(&self, key: PartitionKey) -> Option<CoreId> {
+        route(&self.0, key).ok().map(|(_, owner)| owner)
     }
 
     /// Returns the leader of each partition of a topic, in partition order, as [`Broker::route`]

@@ -15,14 +15,15 @@
 //! from the feature level that introduces it, because the previous release can't decode it. Then
 //! record its frames, as `tests/released/README.md` describes.
 
+use corelog_consensus::PeerMessage;
 use corelog_coordinator::transactions::{TxnReply, TxnRequest};
 
 use super::codecs::{
     AdmittedV2, DiskCodec, EarlyDropCodec, ElectPreferredCodec, EnvelopeCodec, FileReportV1,
     ForceWithJumpV1, ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec, LeadersCodec,
-    LookupCodec, MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftCodec, RecordsV1, RequestV1,
-    RequestV2, RequestV3, ResolveV1, ResolvedV1, ResponseV1, ResponseV3, Rkyv, SchemasAppendV1,
-    StatusCodec, TierCodec, WitnessCodec,
+    LookupCodec, MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftBundleCodec, RaftCodec,
+    RaftFrameEncoder, RecordsV1, RequestV1, RequestV2, RequestV3, ResolveV1, ResolvedV1,
+    ResponseV1, ResponseV3, Rkyv, SchemasAppendV1, StatusCodec, TierCodec, WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
@@ -34,6 +35,11 @@ define_calls! {
         Raft {
             kind: 1, codec: RaftCodec,
             frame: Frame::Raft(_),
+        }
+        /// Delivers several Raft messages without entries.
+        RaftBundle {
+            kind: 15, codec: RaftBundleCodec,
+            frame: Frame::RaftBundle(_),
         }
         /// Announces changes of leadership.
         AnnounceLeaders {
@@ -259,5 +265,20 @@ define_calls! {
             request: PeerRequest::StatusLookup(_),
             response: PeerResponse::Status(_),
         }
+    }
+}
+
+impl RaftFrameEncoder {
+    /// Encodes one message as a [`Frame::Raft`], and several as a [`Frame::RaftBundle`].
+    pub(crate) fn encode<'a>(
+        &mut self,
+        mut messages: impl ExactSizeIterator<Item = &'a PeerMessage> + Clone,
+    ) -> GatheredBytes {
+        if messages.len() == 1
+            && let Some(message) = messages.next()
+        {
+            return self.encode_single(RawHeader::notification(Call::Raft.kind()), message);
+        }
+        self.encode_bundle(RawHeader::notification(Call::RaftBundle.kind()), messages)
     }
 }

@@ -26,6 +26,8 @@ use crate::{Outcomes, Result};
 pub(crate) enum Frame {
     /// A Raft message for one group.
     Raft(PeerMessage),
+    /// Raft messages without entries, such as the heartbeats of many groups, in their order.
+    RaftBundle(Vec<PeerMessage>),
     Request {
         /// The sender's core that waits for the response.
         reply_core: CoreId,

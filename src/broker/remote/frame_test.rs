@@ -14,7 +14,7 @@ use crate::api::MarkerEpochRule;
 use crate::remote::calls::KINDS;
 use crate::remote::samples::parts::NamedSamples;
 use crate::remote::samples::{
-    errors, level_4, level_4_responses, level_5, level_6, level_7, level_8, level_9,
+    errors, level_4, level_4_responses, level_5, level_6, level_7, level_8, level_9, level_10,
 };
 
 /// Collects a part of each value that matches a pattern.
@@ -40,6 +40,7 @@ fn named_frames() -> NamedSamples<Frame> {
         level_7::frames(),
         level_8::frames(),
         level_9::frames(),
+        level_10::frames(),
     ];
     levels.into_iter().flatten().collect()
 }
@@ -86,6 +87,7 @@ fn each_frame_has_a_sample() {
         frames(),
         [
             Frame::Raft(_),
+            Frame::RaftBundle(_),
             Frame::Request { .. },
             Frame::Response { .. },
             Frame::Leaders(_),
@@ -448,4 +450,23 @@ fn no_bytes_end_the_process() {
             drop(decode(&mutant));
         }
     }
+}
+
+#[test]
+fn a_bundle_that_is_cut_too_long_or_has_an_append_is_refused() {
+    const HEADER_BYTES: usize = 16;
+    let single = encode(&Frame::RaftBundle(vec![level_4::heartbeat(1)]));
+    let (header, message) = single.split_at(HEADER_BYTES);
+    for length in HEADER_BYTES + 1..single.len() {
+        assert_eq!(decode(&single[..length]), None);
+    }
+
+    let repeated = |count| [header, &message.repeat(count)].concat();
+    assert!(decode(&repeated(256)).is_some());
+    assert_eq!(decode(&repeated(257)), None);
+
+    // The message's type follows its length and its version.
+    let mut append = single.clone();
+    append[HEADER_BYTES + 5] = 0;
+    assert_eq!(decode(&append), None);
 }

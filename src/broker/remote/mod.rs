@@ -19,5 +19,6 @@ mod samples;
 mod segments;
 
 pub(crate) use calls::Call;
+pub(crate) use codecs::{BUNDLED_MESSAGES_MAX, RaftFrameEncoder};
 pub(crate) use frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse, SchemasAppend};
 pub(crate) use segments::{SegmentRequest, SegmentResponse};

@@ -10,7 +10,7 @@ use corelog_tier::{LowDiskRequest, OwnerCheck};
 
 use super::shard::Shard;
 use crate::api::items::{ListOffsetItem, MarkerItem, TrimItem};
-use crate::api::{Acks, PartitionSize, ProducedBatch};
+use crate::api::{Acks, PartitionSize, ProducedBatch, ReplicaInspection};
 use crate::remote::SchemasAppend;
 use crate::remote::SegmentRequest;
 use crate::repair::{force, scrub};
@@ -81,6 +81,7 @@ impl Shard {
                 |group| *group,
                 |reader, _| reader.mirror_status(),
             )),
+            ShardRequest::ConfirmReceipt => ShardReply::Received,
             ShardRequest::Witness(lost) => {
                 ShardReply::Witness(self.view().build_witness_report(&lost))
             }
@@ -97,13 +98,23 @@ impl Shard {
                 force::remaining_replica(&self.view(), &self.env.log, group),
             ),
             ShardRequest::Inspect(group, inspection) => {
-                return self.run_repair_step(effects, |cx| {
-                    scrub::handle_inspection(cx, reply_to, group, inspection)
-                });
+                return self.inspect_replica(reply_to, group, inspection, effects);
             }
         };
 
         effects.reply(reply_to, reply);
+    }
+
+    fn inspect_replica(
+        &mut self,
+        reply_to: ReplyTo,
+        group: GroupId,
+        inspection: ReplicaInspection,
+        effects: &mut Effects,
+    ) {
+        self.run_repair_step(effects, |cx| {
+            scrub::handle_inspection(cx, reply_to, group, inspection)
+        });
     }
 
     /// Handles the metadata core's request about a low disk.
@@ -178,7 +189,7 @@ impl Shard {
         if let Some(timing) = request.timing
             && let Some(first) = request.items.first()
         {
-            self.meter.start_probe(first.group, *timing);
+            self.meter.start_probe(first.group, timing);
         }
 
         for (index, item) in (0u32..).zip(request.items) {
@@ -269,17 +280,14 @@ impl Shard {
         }
     }
 
-    /// Passes a request to the coordinator of its partition. Acknowledges the receipt to `reply_to`
-    /// at once. The coordinator's response goes to the address in the request.
+    /// Passes a request to the coordinator of its partition.
     fn coordinate(
         &mut self,
         reply_to: ReplyTo,
         request: ShardCoordinatorRequest,
         effects: &mut Effects,
     ) {
-        effects.reply(reply_to, ShardReply::CoordinatorAccepted);
-
-        let ShardCoordinatorRequest { group, result_to, request, verified } = request;
+        let ShardCoordinatorRequest { group, request, verified } = request;
 
         let capacity = if request.is_read_only() {
             Ok(())
@@ -295,15 +303,15 @@ impl Shard {
             && let Some(replica) = self.replicas.get(&group)
             && let Err(refusal) = replica.check_transactional_offsets(producer, verified)
         {
-            return effects.reply(result_to, ShardReply::CoordinatorResult(Err(refusal)));
+            return effects.reply(reply_to, ShardReply::CoordinatorResult(Err(refusal)));
         }
 
         let delivered = self.with_coordinator(group, effects, |hosted, cx| {
-            hosted.handle_request(request, result_to, capacity, cx);
+            hosted.handle_request(request, reply_to, capacity, cx);
         });
         if delivered.is_none() {
             let refusal = Err(corelog_coordinator::Error::NotCoordinator);
-            effects.reply(result_to, ShardReply::CoordinatorResult(refusal));
+            effects.reply(reply_to, ShardReply::CoordinatorResult(refusal));
         }
     }
 

@@ -74,6 +74,8 @@ pub(crate) struct Shard {
     /// The health problems and warnings that this core has recorded.
     pub(super) findings: Findings,
     pub(super) counters: ShardCounters,
+    /// Has one further reference for each notice of this shard whose records are in transit.
+    pub(super) carrying_notices: Arc<()>,
     /// The measurements for the next metrics sample.
     pub(super) meter: ShardMeter,
     /// The buffer for the events of a replica step. It is empty between steps, and kept to reuse
@@ -137,19 +139,23 @@ impl Shard {
             repairs: RepairState::default(),
             findings: Findings::default(),
             counters: ShardCounters::default(),
+            carrying_notices: Arc::default(),
             meter: ShardMeter::default(),
             event_buffer: Vec::new(),
         }
     }
 
-    /// Runs a step, and passes the inputs that it has queued to consensus. All other effects stay
-    /// in `effects`.
+    /// Runs a step, adds records to its notices, and passes the inputs that it has queued to
+    /// consensus. All other effects stay in `effects`.
     pub(crate) fn run<O>(
         &mut self,
         effects: &mut Effects,
         step: impl FnOnce(&mut Self, &mut Effects) -> O,
     ) -> O {
         let result = step(self, effects);
+        if !effects.notices_to_fill.is_empty() {
+            self.fill_notices(effects);
+        }
         self.raft.step(|| self.env.rt.now(), effects);
         result
     }

@@ -9,7 +9,7 @@ use corelog_consensus::{ConsensusInput, PeerMessage};
 use crate::api::Leadership;
 use crate::step::job::Job;
 use crate::step::message::{MetadataUpdate, ReplyTo, ShardReply};
-use crate::step::watch::WatchNotice;
+use crate::step::watch::{NoticeToFill, WatchNotice};
 
 /// The actions that a shard's step requests. They are collected while the shard is borrowed, and
 /// carried out afterwards.
@@ -18,6 +18,9 @@ pub(crate) struct Effects {
     pub(crate) replies: Vec<(ReplyTo, ShardReply)>,
     /// The notices for consumers whose partitions have changed.
     pub(crate) watch_notices: Vec<WatchNotice>,
+    /// The notices that may carry records. The shard reads those at the end of its step, and moves
+    /// the notices to `watch_notices`.
+    pub(crate) notices_to_fill: Vec<NoticeToFill>,
     /// The Raft messages to send to other nodes.
     pub(crate) raft_messages: Vec<(NodeId, PeerMessage)>,
     /// The nodes that are new or have new addresses.

@@ -2,8 +2,8 @@
 //!
 //! A request takes a credit of its mesh channel before it is sent. This bounds the requests that
 //! the other core has not received yet. The reply returns the credit. But a reply can take long, if
-//! it waits for the controller or for a partition that can't commit. So a core that has used its
-//! last credit sends a probe, which returns the credits of all requests that were received.
+//! it waits for the controller, a rebalance or a partition that can't commit. So a core that has
+//! used its last credit sends a probe, which returns the credits of all received requests.
 //!
 //! No request handler waits for another core. Channels drop messages only at shutdown. The variants
 //! describe the consequence of a dropped message.
@@ -109,7 +109,7 @@ pub(crate) enum MeshMessage {
     WitnessReports(Arc<MergedWitnessReports>),
     /// Forwards another node's Raft message to the core that owns its group. If dropped, Raft
     /// resends it.
-    Raft(PeerMessage),
+    Raft(Box<PeerMessage>),
 }
 
 /// A numbered metadata event that the metadata core broadcasts and every core applies.
@@ -186,6 +186,8 @@ pub(crate) enum ShardRequest {
     AwaitMetadata(LogIndex, Monotonic),
     /// Passes a request to a coordinator that the shard hosts.
     Coordinate(ShardCoordinatorRequest),
+    /// Does nothing but reply, which shows that the sender's earlier requests have arrived.
+    ConfirmReceipt,
     /// Requests a description of the local replica of an offline partition.
     RemainingReplica(GroupId),
     /// Checks what the local replica holds, before records are discarded.
@@ -268,9 +270,8 @@ pub(crate) enum ShardReply {
     MetadataAwaited(bool),
     /// A response from another broker.
     Remote(PeerResponse),
-    /// The coordinator has received the request. Its result goes to the separate slot that the
-    /// request named.
-    CoordinatorAccepted,
+    /// The core has received all earlier requests of the sender.
+    Received,
     /// A coordinator's result for a request.
     CoordinatorResult(corelog_coordinator::Result<corelog_coordinator::CoordinatorReply>),
     /// The local replica of an offline partition, or `None` if there is no usable one.
@@ -284,14 +285,9 @@ pub(crate) enum ShardReply {
 }
 
 /// A request to the coordinator that a partition hosts.
-///
-/// Group members may wait for each other for minutes. So the channel's credit is returned
-/// immediately, and the result goes to a separate slot.
 pub(crate) struct ShardCoordinatorRequest {
     /// The Raft group of the coordinator's partition.
     pub(crate) group: GroupId,
-    /// The slot that receives the coordinator's result.
-    pub(crate) result_to: ReplyTo,
     pub(crate) request: corelog_coordinator::CoordinatorRequest,
     /// The verification of the transaction, if the request commits offsets in one.
     pub(crate) verified: TransactionVerification,
@@ -300,7 +296,7 @@ pub(crate) struct ShardCoordinatorRequest {
 /// The batches of a produce request that go to the partitions of one shard.
 pub(crate) struct ShardProduceRequest {
     /// The request's timestamps, if it is sampled for latency metrics.
-    pub(crate) timing: Option<Box<RequestTiming>>,
+    pub(crate) timing: Option<RequestTiming>,
     pub(crate) acks: Acks,
     /// The start and the deadline of the producer's wait for the reply.
     pub(crate) wait: std::ops::Range<Monotonic>,

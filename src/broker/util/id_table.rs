@@ -97,6 +97,7 @@ impl<T> IdTable<T> {
         self.slots.iter().flatten().map(|(id, value)| (*id, value))
     }
 
+    #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.count
     }

@@ -12,9 +12,11 @@
 //! A client may close without waiting for its responses. Its produces and its fenced requests that
 //! have arrived whole still take effect, in order. All others end at once, or don't start.
 //!
-//! Each poll of the task polls the loops in this order. [`RequestPipeline`] relies on that.
+//! Each poll of the task polls the loops in this order. [`RequestPipeline`] relies on that, and so
+//! does [`RequestDispatcher`], which has the second and the third.
 
-use std::future::{poll_fn, ready};
+use std::future::poll_fn;
+use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -27,6 +29,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::deadlines::ConnectionDeadlines;
 use super::deferred::DeferredRequests;
+use super::dispatcher::RequestDispatcher;
 use super::frame_reader::FrameReadError;
 use super::listener::ListenerCounters;
 use super::mover::{ConnectionMover, MoveOutcome, PlannedMove};
@@ -38,8 +41,7 @@ use super::quota_wait::QuotaWait;
 use super::request_reader::RequestReader;
 use super::request_timer::RequestTimer;
 use super::service::{
-    OutOfBandReply, Reply, RequestEffect, RequestFrame, RequestOrdering, RequestService,
-    ResponseFrame, Started, Task,
+    OutOfBandReply, RequestFrame, RequestOrdering, RequestService, ResponseFrame, Task,
 };
 use super::session::ClientSession;
 use crate::tls::warn_unexpected_tls;
@@ -47,9 +49,6 @@ use crate::tls::warn_unexpected_tls;
 /// The capacity that is reserved when a send carries several responses. A pipelining client gets
 /// about this many per send.
 const SEND_PARTS_RESERVED: usize = 16;
-/// How long a large throttled request waits to see whether its client has disconnected. Such a
-/// frame is read only after its quota delay, and a close right behind it is read within this time.
-const CLOSE_DETECTION_WAIT: Duration = Duration::from_millis(2);
 
 /// One client connection: its socket, its requests in flight, and the service that handles them.
 pub(crate) struct ServerConnection {
@@ -57,7 +56,7 @@ pub(crate) struct ServerConnection {
     pub(crate) stream: MaybeTls<TcpStream>,
     pub(crate) pipeline: RequestPipeline,
     /// Handles the requests in the listener's protocol.
-    pub(crate) service: Box<dyn RequestService>,
+    pub(crate) service: Rc<dyn RequestService>,
     /// The counters that all connections of the listener share.
     pub(crate) counters: Shared<ListenerCounters>,
     pub(super) timer: RequestTimer,
@@ -79,16 +78,18 @@ pub(super) enum ReadStage {
 impl ServerConnection {
     /// Serves requests until the client disconnects or violates the protocol, or the node ends the
     /// connection. Then closes the socket. Returns without closing it if the connection moves to
-    /// another core.
-    pub(super) async fn serve(
+    /// another core. `service` is the connection's own, with its concrete type.
+    pub(super) async fn serve<S: RequestService>(
         self,
+        service: Rc<S>,
         mut reader: RequestReader<MaybeTls<TcpStream>>,
         mut stage: ReadStage,
     ) {
         self.session.disconnect().watch(self.stream.split_layers().0);
+        let dispatcher = RequestDispatcher::new(&self, &*service);
 
         let responses = async {
-            zip(zip(self.pipeline.finish_loop(), self.stream_loop()), self.write_loop()).await;
+            zip(zip(dispatcher.finish_loop(), self.stream_loop()), self.write_loop()).await;
         };
         let mut responses = std::pin::pin!(responses);
 
@@ -97,13 +98,13 @@ impl ServerConnection {
                 let planned = self.read_loop(&mut reader, stage).await;
                 if planned.is_none() {
                     self.pipeline.stop_reading();
-                    self.abandon_overdue_requests().await;
+                    dispatcher.abandon_overdue_requests().await;
                 }
                 planned
             };
             let other_loops = async {
-                let dispatch = self.deferred.run_with(self.dispatch_loop());
-                or(dispatch, responses.as_mut()).await;
+                let dispatch = std::pin::pin!(dispatcher.dispatch_loop());
+                or(self.deferred.run_with(dispatch), responses.as_mut()).await;
                 None
             };
             let Some(planned) = or(reads, other_loops).await else {
@@ -178,7 +179,7 @@ impl ServerConnection {
     }
 
     /// Waits until the node ends the connection, or the client has been gone for `period`.
-    async fn grace_period_ended(&self, period: Duration) {
+    pub(super) async fn grace_period_ended(&self, period: Duration) {
         self.pipeline.ended().await;
         let Some(disconnected_at) = self.session.disconnect().time() else {
             return;
@@ -188,15 +189,6 @@ impl ServerConnection {
         if !time_left.is_zero() {
             Box::pin(or(self.pipeline.closed_by_node(), self.rt.sleep(time_left))).await;
         }
-    }
-
-    /// Gives up the requests that have not started in time after the node has ended the connection.
-    /// Each start may wait for a coordinator, so a queue of them could outlast the node's shutdown.
-    async fn abandon_overdue_requests(&self) {
-        self.pipeline.closed_by_node().await;
-        self.rt.sleep(DRAIN_TIMEOUT).await;
-        tracing::warn!(peer = %self.stream.peer_addr(), "closing a connection whose requests did not start within the drain timeout");
-        self.abandon_current_request();
     }
 
     /// Reads the frames of the login and then all further requests, and queues or dispatches each.
@@ -215,9 +207,10 @@ impl ServerConnection {
         loop {
             self.pipeline.wait_for_read_capacity().await;
             if mover.is_some()
-                && reader.frames.is_produce_or_fetch_next().await?
+                && let Some(head) = reader.frames.peek_produce_or_fetch().await?
+                && let owner = self.service.owner_core(head)
                 && let Some(mover) = mover.take()
-                && let Some(planned) = Box::pin(mover.plan(self)).await
+                && let Some(planned) = Box::pin(mover.plan(self, owner)).await
             {
                 return Ok(Box::new(planned));
             }
@@ -266,67 +259,32 @@ impl ServerConnection {
     /// nor delays them.
     fn handle_out_of_band(&self, mut frame: RequestFrame) {
         self.service.charge_quotas(&frame.bytes);
-        let timing = self.timer.mark_started(&mut frame);
+        let timed = self.timer.mark_started(&mut frame);
 
         match self.service.handle_out_of_band(frame, PushSender(self.pipeline.clone())) {
             OutOfBandReply::NoResponse => {}
             OutOfBandReply::Stream(task) => self.pipeline.add_stream(task),
             OutOfBandReply::Done(reply) => self.pipeline.push_out_of_band(reply),
             OutOfBandReply::Pending(task) => {
-                let task = match timing {
-                    Some((timing, api)) => self.timer.clone().time_reply(timing, api, task),
-                    None => task,
-                };
-                let pipeline = self.pipeline.clone();
-                self.pipeline
-                    .add_stream(Box::pin(async move { pipeline.push_out_of_band(task.await) }));
+                let (timer, pipeline) = (self.timer.clone(), self.pipeline.clone());
+                self.pipeline.add_stream(Box::pin(async move {
+                    let reply = timer.measure_polls(timed, task).await;
+                    timer.on_reply_ready(timed, &reply);
+                    pipeline.push_out_of_band(reply);
+                }));
             }
         }
     }
 
     /// Returns the helper with which this connection's requests wait for their quotas.
-    fn quota_wait(&self) -> QuotaWait<'_> {
+    pub(super) fn quota_wait(&self) -> QuotaWait<'_> {
         QuotaWait { rt: &self.rt, pipeline: &self.pipeline, service: &*self.service }
     }
 
     /// Returns whether a request must still wait for its quota. A pooled frame has waited before it
     /// was read.
-    fn is_throttled(&self, frame: &RequestFrame) -> bool {
+    pub(super) fn is_throttled(&self, frame: &RequestFrame) -> bool {
         !frame.is_pooled && !self.quota_wait().remaining(&frame.bytes).is_zero()
-    }
-
-    /// Waits until the quota lets the request start, or returns the reason if the connection ends
-    /// first.
-    ///
-    /// Only a request without a response (`acks=0`) keeps waiting after its client has
-    /// disconnected. The client retries any other request, and those retries would keep the quota
-    /// in debt.
-    async fn wait_for_quota(&self, frame: &RequestFrame) -> Result<(), CloseReason> {
-        let expects_response = self.service.expects_response(&frame.bytes);
-        let delay = async {
-            if !frame.was_throttled {
-                self.quota_wait().wait(&frame.bytes).await;
-            } else if expects_response {
-                self.rt.sleep(CLOSE_DETECTION_WAIT).await;
-            }
-            Ok(())
-        };
-        let ended = async {
-            if expects_response {
-                return Err(self.pipeline.ended().await);
-            }
-            self.pipeline.closed_by_node().await;
-            Err(CloseReason::Drained)
-        };
-
-        or(delay, ended).await
-    }
-
-    /// Drops the request that is being started, and closes the connection after the earlier
-    /// responses. No later response may be sent in place of the missing one.
-    fn abandon_current_request(&self) {
-        self.pipeline.drop_current();
-        self.pipeline.run_concurrently(Box::pin(ready(Reply::Close)));
     }
 
     /// Logs why reading has stopped, unless the client closed the connection normally.
@@ -343,68 +301,6 @@ impl ServerConnection {
             FrameReadError::UnexpectedTls => warn_unexpected_tls(peer, self.rt.wall()),
             FrameReadError::Io(error) => tracing::debug!(%peer, %error, "a connection failed"),
         }
-    }
-
-    /// Starts the queued requests in order, until reading has stopped and none is left.
-    async fn dispatch_loop(&self) {
-        while let Some(frame) = self.pipeline.next_request().await {
-            if self.service.ordering(&frame.bytes) == RequestOrdering::Concurrent {
-                if frame.was_throttled || self.is_throttled(&frame) {
-                    match self.wait_for_quota(&frame).await {
-                        Ok(()) => {}
-                        Err(CloseReason::Disconnected) => {
-                            self.pipeline.drop_current();
-                            continue;
-                        }
-                        Err(CloseReason::Drained) => return self.abandon_current_request(),
-                    }
-                }
-
-                self.service.charge_quotas(&frame.bytes);
-                let reply = match self.timer.start_request(&*self.service, frame).await {
-                    Started::Pending(task) => task,
-                    Started::Deferred(submit) => self.deferred.push(submit),
-                    Started::Done(reply) => Box::pin(ready(reply)),
-                };
-                self.pipeline.run_concurrently(reply);
-                continue;
-            }
-
-            match self.run_exclusively(frame).await {
-                Ok(reply) => self.pipeline.finish_current(reply),
-                Err(CloseReason::Disconnected) => self.pipeline.drop_current(),
-                Err(CloseReason::Drained) => return self.abandon_current_request(),
-            }
-        }
-    }
-
-    /// Runs a request once the earlier ones have finished. Returns the reason why the connection
-    /// has ended if the request is given up.
-    async fn run_exclusively(&self, frame: RequestFrame) -> Result<Reply, CloseReason> {
-        let effect = self.service.effect(&frame.bytes);
-        let given_up = async {
-            self.grace_period_ended(effect.time_after_disconnect()).await;
-            Err(self.pipeline.ended().await)
-        };
-
-        let run = async {
-            self.pipeline.wait_for_earlier_requests().await;
-            if frame.was_throttled || self.is_throttled(&frame) {
-                self.wait_for_quota(&frame).await?;
-            }
-            if effect == RequestEffect::Unfenced
-                && !self.session.disconnect().confirm_connected().await
-            {
-                return Err(CloseReason::Disconnected);
-            }
-
-            self.service.charge_quotas(&frame.bytes);
-            let started = self.timer.start_request(&*self.service, frame).await;
-            Ok(started.into_reply().await)
-        };
-
-        // Poll for the end first, so that a request that is given up already doesn't start.
-        or(given_up, run).await
     }
 
     /// Polls the connection's streams, each until it ends. Never returns.

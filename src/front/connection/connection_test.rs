@@ -78,6 +78,8 @@ fn reply(name: &str, credit: Option<corelog_rt::Credit>) -> Reply {
 /// - `B` gets a large response.
 /// - Any other request is answered at once.
 impl RequestService for EchoService {
+    type Submitted = Task<Reply>;
+
     fn ordering(&self, frame: &[u8]) -> RequestOrdering {
         match frame.first() {
             Some(b'p' | b'v' | b'd' | b'0') => RequestOrdering::Concurrent,
@@ -93,7 +95,17 @@ impl RequestService for EchoService {
         }
     }
 
-    fn start(&self, frame: RequestFrame) -> Task<Started> {
+    async fn start(&self, frame: RequestFrame) -> Started<Task<Reply>> {
+        self.start_task(frame).await
+    }
+
+    async fn finish(&self, reply: Task<Reply>) -> Reply {
+        reply.await
+    }
+}
+
+impl EchoService {
+    fn start_task(&self, frame: RequestFrame) -> Task<Started<Task<Reply>>> {
         let name = String::from_utf8_lossy(&frame.bytes).trim_end().to_owned();
         if let Some(size) = name.strip_prefix('R') {
             let bytes: u64 = size.parse().unwrap();
@@ -130,7 +142,7 @@ impl RequestService for EchoService {
 
         Box::pin(async move {
             match kind {
-                b'p' => Started::Pending(Box::pin(task)),
+                b'p' => Started::Submitted(Box::pin(task) as Task<Reply>),
                 b'd' => Started::Deferred(Box::pin(async { Started::Done(task.await) })),
                 _ => Started::Done(task.await),
             }
@@ -155,9 +167,7 @@ impl EchoFixture {
         let requests = Shared::new(RequestLog::default());
         let services = {
             let requests = requests.clone();
-            Box::new(move |session, _: &_| {
-                Box::new(EchoService(requests.clone(), session)) as Box<dyn RequestService>
-            })
+            move |session, _: &_| EchoService(requests.clone(), session)
         };
 
         let address = "127.0.0.1:0".parse().unwrap();

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use corelog_rt::{Shared, oneshot};
 use futures_lite::future::or;
 
-use super::request_timer::RequestTimer;
+use super::request_timer::{RequestTimer, TimedRequest};
 use super::service::{Reply, Started, Task};
 use super::session::ClientSession;
 
@@ -27,13 +27,17 @@ impl DeferredRequests {
         Self { session, timer, submissions: Shared::new(VecDeque::new()) }
     }
 
-    /// Queues the future of a [`Started::Deferred`], and returns the future of the request's reply.
-    pub(super) fn push(&self, submit: Task<Started>) -> Task<Reply> {
+    /// Queues the future of a [`Started::Deferred`], and returns one that waits for its result.
+    pub(super) fn push<S: 'static>(
+        &self,
+        submit: Task<Started<S>>,
+        timed: Option<TimedRequest>,
+    ) -> Task<Started<S>> {
         let (sender, submitted) = oneshot();
         let session = self.session.clone();
         let timer = self.timer.clone();
         let submission = Box::pin(async move {
-            drop(sender.send(submit.await));
+            drop(sender.send(timer.measure_polls(timed, submit).await));
 
             // The client's metrics count its checks, whichever core has run them.
             timer.count_busy(session.lent_time().take());
@@ -41,12 +45,7 @@ impl DeferredRequests {
         self.submissions.with(|queue| queue.push_back(submission));
         self.session.set_has_deferred_requests(true);
 
-        Box::pin(async move {
-            match submitted.await {
-                Some(started) => started.into_reply().await,
-                None => Reply::Close,
-            }
-        })
+        Box::pin(async move { submitted.await.unwrap_or(Started::Done(Reply::Close)) })
     }
 
     /// Runs `dispatch`, and submits the requests that it defers. Returns once it has ended and all

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use corelog_rt::Stream;
 
 use super::deadlines::ConnectionDeadlines;
-use super::options::READ_BUFFER_BYTES;
+use super::options::{FRAME_HEAD_BYTES, READ_BUFFER_BYTES};
 use super::pipeline::RequestPipeline;
 
 /// Describes how a protocol divides its byte stream into frames.
@@ -45,7 +45,7 @@ pub(crate) enum PrefixMode {
 
 /// The longest length prefix that a protocol may have.
 const PREFIX_BYTES_MAX: usize = 64;
-const _: () = assert!(PREFIX_BYTES_MAX + PEEK_BYTES < READ_BUFFER_BYTES);
+const _: () = assert!(PREFIX_BYTES_MAX + FRAME_HEAD_BYTES < READ_BUFFER_BYTES);
 
 /// The reason why no more frames can be read from a connection.
 #[derive(Debug)]
@@ -103,15 +103,20 @@ impl<S: Stream> FrameReader<S> {
         self.buffer.extend_from_slice(unread);
     }
 
-    /// Waits for the first bytes of the next request, and returns whether it produces or fetches.
-    /// Consumes nothing.
-    pub(super) async fn is_produce_or_fetch_next(&mut self) -> Result<bool, FrameReadError> {
-        self.peek_length(self.framing).await?;
+    /// Waits for the first bytes of the next request. If it produces or fetches, returns up to
+    /// [`FRAME_HEAD_BYTES`] of it. Consumes nothing.
+    pub(super) async fn peek_produce_or_fetch(&mut self) -> Result<Option<&[u8]>, FrameReadError> {
+        debug_assert_eq!(self.framing.prefix_mode, PrefixMode::Dropped);
+        let length = self.peek_length(self.framing).await? as usize;
         let start = self.framing.prefix_bytes;
         self.buffer_at_least(start + PEEK_BYTES).await?;
+        if !self.framing.is_produce_or_fetch.is_some_and(|test| test(&self.unread()[start..])) {
+            return Ok(None);
+        }
 
-        let head = &self.unread()[start..];
-        Ok(self.framing.is_produce_or_fetch.is_some_and(|test| test(head)))
+        let end = start + length.min(FRAME_HEAD_BYTES);
+        self.buffer_at_least(end).await?;
+        Ok(Some(&self.unread()[start..end]))
     }
 
     /// Returns the framing of the requests that follow the login.

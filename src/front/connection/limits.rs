@@ -177,12 +177,18 @@ impl ConnectionLimiter {
 
 impl ConnectionRegistry {
     /// Counts a connection on the core with the fewest that produce or fetch. Among equal cores, it
-    /// takes `current` or else the next one after it.
+    /// takes `preferred`, or else `current` or the next one after it.
     ///
     /// It chooses and counts under one lock, so simultaneous connections get different cores.
-    pub(super) fn place(&self, current: CoreId, core_count: u16) -> CorePlacement {
+    pub(super) fn place(
+        &self,
+        current: CoreId,
+        core_count: u16,
+        preferred: Option<CoreId>,
+    ) -> CorePlacement {
         let mut counts = self.lock_counts();
-        let cores = (current.0..core_count).chain(0..current.0).map(CoreId);
+        let others = (current.0..core_count).chain(0..current.0).map(CoreId);
+        let cores = preferred.into_iter().chain(others);
         let least_loaded = cores.min_by_key(|core| counts.get(&ConnectionOwner::Core(*core)));
         self.count_placement(&mut counts, least_loaded.unwrap_or(current))
     }

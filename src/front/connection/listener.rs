@@ -23,7 +23,7 @@ use super::permit::ConnectionPermit;
 use super::pipeline::{CloseReason, RequestPipeline};
 use super::request_reader::RequestReader;
 use super::request_timer::RequestTimer;
-use super::service::{RequestService, ServiceSnapshot};
+use super::service::{RequestService, ServiceSnapshot, Task};
 use super::session::ClientSession;
 use super::sweep::{OpenConnection, find_expired};
 use crate::tls::{AcceptedStream, HandshakeLimiter};
@@ -80,8 +80,29 @@ impl ListenerCounters {
 }
 
 /// Creates the service that handles the requests of a new or adopted connection.
-pub(crate) type ServiceFactory =
-    Box<dyn Fn(ClientSession, &ServiceSnapshot) -> Box<dyn RequestService>>;
+type ServiceFactory = Box<dyn Fn(ClientSession, &ServiceSnapshot) -> Rc<dyn TypeErasedService>>;
+
+/// A [`RequestService`] whose type is hidden from the listener, and known to its connection's task.
+trait TypeErasedService: RequestService {
+    /// Returns the future that serves `connection`, which has this service.
+    fn serve(
+        self: Rc<Self>,
+        connection: ServerConnection,
+        reader: RequestReader<MaybeTls<TcpStream>>,
+        stage: ReadStage,
+    ) -> Task<()>;
+}
+
+impl<S: RequestService> TypeErasedService for S {
+    fn serve(
+        self: Rc<Self>,
+        connection: ServerConnection,
+        reader: RequestReader<MaybeTls<TcpStream>>,
+        stage: ReadStage,
+    ) -> Task<()> {
+        Box::pin(connection.serve(self, reader, stage))
+    }
+}
 
 /// Accepts and serves client connections at one address, on one core. Clones share the listener.
 pub struct ClientListener(Rc<ListenerState>);
@@ -126,13 +147,13 @@ impl ClientListener {
     ///
     /// # Panics
     /// If the frame pool can't hold one request of the largest size.
-    pub(crate) async fn listen(
+    pub(crate) async fn listen<S: RequestService>(
         rt: Runtime,
         address: SocketAddr,
         options: ListenerOptions,
         budget: ListenerBudget,
         framing: Framing,
-        service_factory: ServiceFactory,
+        new_service: impl Fn(ClientSession, &ServiceSnapshot) -> S + 'static,
     ) -> io::Result<Self> {
         assert!(budget.pools.frames.memory.total() >= u64::from(options.request_bytes_max));
 
@@ -144,7 +165,9 @@ impl ClientListener {
             options: Rc::new(options),
             budget,
             framing,
-            service_factory,
+            service_factory: Box::new(move |session, snapshot| {
+                Rc::new(new_service(session, snapshot))
+            }),
             mover: RefCell::new(None),
             last_connection_id: Cell::new(0),
             connections: Shared::new(BTreeMap::new()),
@@ -290,8 +313,8 @@ impl ListenerState {
             if let Some(stream) = inner.handshake(stream, &pipeline, &session).await {
                 let reader = inner.request_reader(&stream, &pipeline, &session);
                 let service = (inner.service_factory)(session.clone(), &ServiceSnapshot::default());
-                let connection = inner.connection(stream, pipeline, session, permit, service);
-                connection.serve(reader, stage).await;
+                let connection = inner.connection(stream, pipeline, session, permit, &service);
+                service.serve(connection, reader, stage).await;
             }
             inner.unregister(id, gate_guard);
         });
@@ -328,10 +351,11 @@ impl ListenerState {
         let mut reader = self.request_reader(&stream, &pipeline, &session);
         reader.frames.restore_unread(&snapshot.unread);
         let service = (self.service_factory)(session.clone(), &snapshot.service);
-        let connection = self.connection(stream, pipeline, session, permit, service);
+        let connection = self.connection(stream, pipeline, session, permit, &service);
+        let serving = service.serve(connection, reader, ReadStage::Placed);
 
         self.rt.clone().spawn(async move {
-            connection.serve(reader, ReadStage::Placed).await;
+            serving.await;
             self.unregister(id, gate_guard);
         });
         MoveOutcome::Moved
@@ -416,7 +440,7 @@ impl ListenerState {
         pipeline: RequestPipeline,
         session: ClientSession,
         permit: ConnectionPermit,
-        service: Box<dyn RequestService>,
+        service: &Rc<dyn TypeErasedService>,
     ) -> ServerConnection {
         let meter = self.budget.meter.clone();
         let timer = RequestTimer::new(self.rt.clone(), meter, self.framing.labels, session.clone());
@@ -426,7 +450,7 @@ impl ListenerState {
             rt: self.rt.clone(),
             stream,
             pipeline,
-            service,
+            service: Rc::<dyn TypeErasedService>::clone(service),
             counters: self.counters.clone(),
             permit,
             session,

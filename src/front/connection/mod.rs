@@ -13,6 +13,7 @@ mod connection;
 mod deadlines;
 mod deferred;
 mod disconnect;
+mod dispatcher;
 mod frame_reader;
 mod kept_fetcher;
 mod lender;
@@ -60,7 +61,6 @@ pub(crate) use kept_fetcher::{FetcherSlot, KeptFetcher, SessionPosition};
 pub use lender::LendingCounters;
 pub(crate) use lender::{CheckLender, LENT_BATCH_BYTES_MIN, LentCheck};
 pub use limits::ConnectionRegistry;
-pub(crate) use listener::ServiceFactory;
 pub use listener::{ClientListener, ListenerCounters};
 pub use mesh::{ListenerMeshEnd, build_listener_mesh};
 pub use meter::{ApiId, ClientCost, ClientName, RequestMeter, RequestTime, RequestsSample};
@@ -71,8 +71,8 @@ pub(crate) use request_timer::FrameLabels;
 pub use response_memory::ResponseMemory;
 pub(crate) use service::{
     OutOfBandReply, RequestEffect, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
-    ServiceSnapshot,
+    ServiceSnapshot, Started,
 };
-pub use service::{Reply, Started, Task};
+pub use service::{Reply, Task};
 pub(crate) use session::ClientSession;
 pub(crate) use speed::ClientSpeed;

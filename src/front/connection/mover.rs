@@ -1,4 +1,5 @@
-//! Moves a connection to the core with the fewest connections that produce or fetch.
+//! Moves a connection to a core with few connections that produce or fetch. Among those, it prefers
+//! the core that owns the first partition of its first such request.
 //!
 //! The kernel chooses a connection's first core by a hash, which leaves some cores with several
 //! busy clients and others with none. Counting at the accept would not help, because Kafka's
@@ -11,7 +12,7 @@
 use std::rc::Weak;
 use std::time::Duration;
 
-use corelog_base::Monotonic;
+use corelog_base::{CoreId, Monotonic};
 use corelog_rt::{Credits, PortableSocket, Stream, TcpStream, oneshot, timeout};
 use corelog_tls_stream::{MaybeTls, StreamLayer};
 use futures_lite::future::or;
@@ -102,9 +103,14 @@ impl ConnectionMover {
         }
     }
 
-    /// Chooses the core of a connection whose next request is its first produce or fetch. Returns
-    /// `None` if the connection stays. The other loops of the connection must run meanwhile.
-    pub(super) async fn plan(self, connection: &ServerConnection) -> Option<PlannedMove> {
+    /// Chooses the core of a connection whose next request is its first produce or fetch, for a
+    /// partition of the core `owner`. Returns `None` if the connection stays. The other loops of
+    /// the connection must run meanwhile.
+    pub(super) async fn plan(
+        self,
+        connection: &ServerConnection,
+        owner: Option<CoreId>,
+    ) -> Option<PlannedMove> {
         let pipeline = &connection.pipeline;
         let ended = async {
             pipeline.ended().await;
@@ -119,7 +125,7 @@ impl ConnectionMover {
         };
 
         let core = self.mesh.core();
-        let placement = self.registry.place(core, self.mesh.core_count());
+        let placement = self.registry.place(core, self.mesh.core_count(), owner);
         if placement.core() == core {
             connection.permit.set_placement(placement);
             return None;

@@ -16,7 +16,7 @@ pub(crate) const READ_BUFFER_BYTES: usize = 32 << 10;
 /// Each connection's private memory for small frames, so that these need nothing from the pool.
 pub(crate) const PRIVATE_FRAME_BYTES: u64 = 32 << 10;
 
-/// The number of leading bytes of a frame that suffice to find the quotas that it uses.
+/// The number of leading bytes of a frame that suffice to find its quotas and its first partition.
 pub(crate) const FRAME_HEAD_BYTES: usize = 5 << 10;
 const _: () = assert!(FRAME_HEAD_BYTES < READ_BUFFER_BYTES);
 

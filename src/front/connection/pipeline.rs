@@ -48,16 +48,13 @@ struct PipelineState {
     has_stopped_reading: bool,
     /// The requests that were read and have not started.
     queued: VecDeque<RequestFrame>,
-    /// The concurrent requests in order, each with the size of its frame. The oldest is removed
-    /// while it is awaited.
-    running: VecDeque<(u64, Task<Reply>)>,
-    /// Whether the oldest concurrent request was removed from `running` and is being awaited.
-    is_awaiting_oldest: bool,
+    /// The number of concurrent requests that have not finished. The dispatcher has them.
+    running_count: usize,
     /// The total frame size of the concurrent requests that have not finished.
     running_bytes: u64,
     /// The frame size of the request that was dequeued last.
     current_bytes: u64,
-    /// Whether a request was dequeued, and is neither in `running` nor finished yet.
+    /// Whether a request was dequeued, and is neither running concurrently nor finished yet.
     has_current: bool,
     /// The streams that the stream loop has not picked up yet. The service bounds their number.
     new_streams: Vec<Task<()>>,
@@ -296,24 +293,25 @@ impl RequestPipeline {
 
     /// Waits until all requests before the current one have finished.
     pub(crate) fn wait_for_earlier_requests(&self) -> impl Future<Output = ()> {
-        self.wait_for_downstream(|state| state.running.is_empty() && !state.is_awaiting_oldest)
+        self.wait_for_downstream(|state| state.running_count == 0)
     }
 
-    /// Moves the current request to the concurrent ones, so that the next can start. `task`
-    /// produces its reply.
-    pub(crate) fn run_concurrently(&self, task: Task<Reply>) {
+    /// Counts the current request among the concurrent ones, so that the next can start. Returns
+    /// the size of its frame, for [`RequestPipeline::finish_oldest`].
+    pub(crate) fn run_concurrently(&self) -> u64 {
         self.advance(|state| {
             state.has_current = false;
+            state.running_count += 1;
             state.running_bytes += state.current_bytes;
-            state.running.push_back((state.current_bytes, task));
         });
+        self.0.with(|state| state.current_bytes)
     }
 
     /// Queues the reply to the current request. All earlier requests must have finished.
     pub(crate) fn finish_current(&self, reply: Reply) {
         self.advance(|state| {
             debug_assert!(
-                state.running.is_empty() && !state.is_awaiting_oldest,
+                state.running_count == 0,
                 "responses leave in the order of their requests"
             );
 
@@ -327,23 +325,13 @@ impl RequestPipeline {
         self.update_and_wake(|state| state.has_current = false);
     }
 
-    /// Awaits the concurrent requests in order, and queues their replies. Never returns.
-    pub(crate) async fn finish_loop(&self) {
-        loop {
-            let oldest = self.wait_for(|state| {
-                let oldest = state.running.pop_front();
-                state.is_awaiting_oldest = oldest.is_some();
-                oldest
-            });
-            let (bytes, task) = oldest.await;
-            let reply = task.await;
-
-            self.advance(|state| {
-                state.running_bytes -= bytes;
-                state.is_awaiting_oldest = false;
-                state.queue_reply(reply);
-            });
-        }
+    /// Queues the reply to the oldest concurrent request, whose frame had `frame_bytes`.
+    pub(crate) fn finish_oldest(&self, frame_bytes: u64, reply: Reply) {
+        self.advance(|state| {
+            state.running_count -= 1;
+            state.running_bytes -= frame_bytes;
+            state.queue_reply(reply);
+        });
     }
 
     /// Hands a new stream's task to the connection's stream loop.
@@ -454,9 +442,9 @@ impl PipelineState {
     /// Returns the number of requests in all stages. The responses that are being sent count as
     /// one.
     fn in_flight(&self) -> usize {
-        let running = self.running.len() + usize::from(self.is_awaiting_oldest);
+        let running = usize::from(self.has_current) + self.running_count;
         let sending = usize::from(self.sending_bytes > 0);
-        self.queued.len() + usize::from(self.has_current) + running + self.finished.len() + sending
+        self.queued.len() + running + self.finished.len() + sending
     }
 
     /// Stores the waker of the connection's task.

@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use corelog_rt::{Runtime, Shared};
 use super::meter::{
     ApiId, ClientCost, ClientName, LimitedConnection, RequestMeter, RequestTime, SharedClientCost,
 };
-use super::service::{Reply, RequestFrame, RequestService, Started, Task};
+use super::service::{Reply, RequestFrame};
 use super::session::ClientSession;
 
 /// The number of initial requests at which a connection's client is identified. The login and the
@@ -44,6 +45,13 @@ pub(super) struct RequestTimer {
     rt: Runtime,
     meter: RequestMeter,
     state: Shared<RequestTimerState>,
+}
+
+/// The timestamps and the API of a started request that was chosen for timing.
+#[derive(Clone, Copy)]
+pub(super) struct TimedRequest {
+    timing: RequestTiming,
+    api: ApiId,
 }
 
 /// The client for which a connection's requests are counted, and the timings in progress.
@@ -99,7 +107,7 @@ impl RequestTimer {
             let api = (state.labels.api)(&frame.bytes);
             frame.timing = self.meter.count_request(api).map(|weight| {
                 let received_at = self.rt.turn_time();
-                Box::new(RequestTiming { weight, received_at, handler_started_at: received_at })
+                RequestTiming { weight, received_at, handler_started_at: received_at }
             });
 
             state.request_count += 1;
@@ -124,49 +132,12 @@ impl RequestTimer {
         });
     }
 
-    /// Starts a request with [`RequestService::start`], and times it if it was chosen for timing.
-    pub(super) fn start_request(
-        &self,
-        service: &dyn RequestService,
-        mut frame: RequestFrame,
-    ) -> Task<Started> {
-        let Some((timing, api)) = self.mark_started(&mut frame) else {
-            return service.start(frame);
-        };
-        self.clone().time_start(timing, api, service.start(frame))
-    }
-
-    /// Wraps the future that starts or submits a request, so that all its stages are timed.
-    fn time_start(self, timing: RequestTiming, api: ApiId, task: Task<Started>) -> Task<Started> {
-        Box::pin(async move {
-            match self.measure_polls(timing, task).await {
-                Started::Done(reply) => Started::Done(self.on_reply_ready(timing, api, reply)),
-                Started::Pending(task) => Started::Pending(self.time_reply(timing, api, task)),
-                Started::Deferred(task) => Started::Deferred(self.time_start(timing, api, task)),
-            }
-        })
-    }
-
-    /// Records the start time of a timed request, and returns its timestamps and API. Returns
-    /// `None` if the request is not timed.
-    pub(super) fn mark_started(&self, frame: &mut RequestFrame) -> Option<(RequestTiming, ApiId)> {
-        let timing = frame.timing.as_deref_mut()?;
+    /// Records the start time of a request. Returns `None` if the request is not timed.
+    pub(super) fn mark_started(&self, frame: &mut RequestFrame) -> Option<TimedRequest> {
+        let timing = frame.timing.as_mut()?;
         timing.handler_started_at = self.rt.turn_time();
         let api = self.state.with(|state| (state.labels.api)(&frame.bytes));
-        Some((*timing, api))
-    }
-
-    /// Wraps the future of a started request, so that its CPU time and latency are recorded.
-    pub(super) fn time_reply(
-        self,
-        timing: RequestTiming,
-        api: ApiId,
-        task: Task<Reply>,
-    ) -> Task<Reply> {
-        Box::pin(async move {
-            let reply = self.measure_polls(timing, task).await;
-            self.on_reply_ready(timing, api, reply)
-        })
+        Some(TimedRequest { timing: *timing, api })
     }
 
     /// Marks all responses that are ready as being sent.
@@ -200,26 +171,33 @@ impl RequestTimer {
         });
     }
 
-    /// Runs a task, and charges the time spent polling it to the client.
-    async fn measure_polls<T>(&self, timing: RequestTiming, mut task: Task<T>) -> T {
-        let mut busy = Duration::ZERO;
-        let output = poll_fn(|cx| {
-            let poll_start = self.rt.now();
-            let polled = task.as_mut().poll(cx);
-            busy += self.rt.now().since(poll_start);
+    /// Runs a stage of a request. If the request is timed, the time of each poll is charged to the
+    /// client.
+    pub(super) fn measure_polls<F: Future + Unpin>(
+        &self,
+        timed: Option<TimedRequest>,
+        mut stage: F,
+    ) -> impl Future<Output = F::Output> {
+        poll_fn(move |cx| {
+            let poll_start = timed.map(|_| self.rt.now());
+            let polled = Pin::new(&mut stage).poll(cx);
+
+            if let Some((TimedRequest { timing, .. }, poll_start)) = timed.zip(poll_start) {
+                // This request also stands for those that were not timed.
+                let weight = u32::try_from(timing.weight).unwrap_or(u32::MAX);
+                self.count_busy(self.rt.now().since(poll_start).saturating_mul(weight));
+            }
             polled
         })
-        .await;
-
-        // This request also stands for those that were not timed.
-        let busy = busy.saturating_mul(u32::try_from(timing.weight).unwrap_or(u32::MAX));
-        self.count_busy(busy);
-        output
     }
 
-    /// Records the queue and handling times of a finished request, and passes its reply through.
-    /// With a response, the timing is completed after the send.
-    fn on_reply_ready(&self, timing: RequestTiming, api: ApiId, reply: Reply) -> Reply {
+    /// Records the queue and handling times of a finished request, if it is timed. With a response,
+    /// the timing is completed after the send.
+    pub(super) fn on_reply_ready(&self, timed: Option<TimedRequest>, reply: &Reply) {
+        let Some(TimedRequest { timing, api }) = timed else {
+            return;
+        };
+
         let now = self.rt.turn_time();
         let time = RequestTime {
             api,
@@ -233,7 +211,6 @@ impl RequestTimer {
             Reply::Send(_) => self.state.with(|state| state.unsent.push((time, now))),
             Reply::NoResponse | Reply::Close => self.meter.record_time(time),
         }
-        reply
     }
 }
 

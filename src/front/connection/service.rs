@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use corelog_base::CoreId;
 use corelog_broker::sample::RequestTiming;
 use corelog_rt::Credit;
 
@@ -28,8 +29,8 @@ pub(crate) struct RequestFrame {
     /// Whether the quota delayed reading the frame, so that the client may have disconnected
     /// unnoticed.
     pub(crate) was_throttled: bool,
-    /// The timestamps of a request that was chosen for timing. Boxed, because few are chosen.
-    pub(crate) timing: Option<Box<RequestTiming>>,
+    /// The timestamps of a request that was chosen for timing.
+    pub(crate) timing: Option<RequestTiming>,
 }
 
 /// The rule for when a request may start, relative to the earlier requests of its connection.
@@ -69,29 +70,17 @@ impl RequestEffect {
     }
 }
 
-/// The result of starting a request: its reply, or a future for it.
-pub enum Started {
+/// The result of starting a request. `S` is the [state](RequestService::Submitted) of an append
+/// that waits for its outcome.
+pub(crate) enum Started<S> {
     /// The request has already finished with this reply.
     Done(Reply),
-    /// The request was submitted, which fixes its order. The future produces its reply.
-    Pending(Task<Reply>),
+    /// The request was submitted, which fixes its order. [`RequestService::finish`] has its reply.
+    Submitted(S),
     /// The request is not submitted yet, because it or an earlier request waits for checks on other
     /// cores. The future submits it, and returns one of the other variants. The connection polls
     /// the future once all earlier requests are submitted, and starts later requests meanwhile.
-    Deferred(Task<Started>),
-}
-
-impl Started {
-    /// Waits for the request's reply.
-    pub(super) async fn into_reply(mut self) -> Reply {
-        loop {
-            match self {
-                Started::Done(reply) => return reply,
-                Started::Pending(task) => return task.await,
-                Started::Deferred(submit) => self = submit.await,
-            }
-        }
-    }
+    Deferred(Task<Started<S>>),
 }
 
 /// The state with which a connection's service continues on another core. Each layer of the service
@@ -175,7 +164,15 @@ impl ResponseFrame {
 }
 
 /// Handles the requests of one connection in a particular protocol.
+///
+/// The futures of [`RequestService::start`] and [`RequestService::finish`] are a part of the
+/// connection's task. So a request allocates none, and a handler that is seldom needed is boxed.
 pub(crate) trait RequestService: 'static {
+    /// A concurrent request between its submission and its reply.
+    type Submitted: 'static
+    where
+        Self: Sized;
+
     /// Returns when the request may start relative to earlier ones, judging by its first bytes.
     fn ordering(&self, frame: &[u8]) -> RequestOrdering;
 
@@ -215,7 +212,21 @@ pub(crate) trait RequestService: 'static {
     ///
     /// While the session [has deferred requests](super::ClientSession::has_deferred_requests), a
     /// concurrent request must not be submitted before it has returned [`Started::Deferred`].
-    fn start(&self, frame: RequestFrame) -> Task<Started>;
+    fn start(&self, frame: RequestFrame) -> impl Future<Output = Started<Self::Submitted>>
+    where
+        Self: Sized;
+
+    /// Waits for the outcome of a submitted request, and builds its reply. The connection finishes
+    /// one request at a time, in the order in which they have started.
+    fn finish(&self, submitted: Self::Submitted) -> impl Future<Output = Reply>
+    where
+        Self: Sized;
+
+    /// Returns the core that owns the first partition of a produce or fetch. `head` is its frame,
+    /// or at least the first [`FRAME_HEAD_BYTES`](super::FRAME_HEAD_BYTES).
+    fn owner_core(&self, _head: &[u8]) -> Option<CoreId> {
+        None
+    }
 
     /// Handles a request with [`RequestOrdering::OutOfBand`] immediately. A protocol without
     /// streams has no such requests.

@@ -14,7 +14,7 @@ use super::connection_test::SECOND;
 use super::testing::{MemoryClient, TestRuntime};
 use super::{
     ClientListener, ClientSession, ListenerBudget, ListenerOptions, Reply, RequestEffect,
-    RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started, Task,
+    RequestFrame, RequestOrdering, RequestService, ResponseFrame, Started,
 };
 use crate::tls::{CertificateAuth, ListenerTls};
 
@@ -24,6 +24,8 @@ const REQUEST: &[u8] = b"\0\0\0\x0awho am i? ";
 struct WhoAmIService(ClientSession);
 
 impl RequestService for WhoAmIService {
+    type Submitted = Reply;
+
     fn ordering(&self, _: &[u8]) -> RequestOrdering {
         RequestOrdering::Exclusive
     }
@@ -32,14 +34,18 @@ impl RequestService for WhoAmIService {
         RequestEffect::None
     }
 
-    fn start(&self, _: RequestFrame) -> Task<Started> {
+    async fn start(&self, _: RequestFrame) -> Started<Reply> {
         let text = format!("{} {}", self.0.principal(), self.0.certificates().len());
         let response = ResponseFrame {
             parts: vec![Bytes::from(text)],
             credit: None,
             throttle: std::time::Duration::ZERO,
         };
-        Box::pin(async { Started::Done(Reply::Send(response)) })
+        Started::Done(Reply::Send(response))
+    }
+
+    async fn finish(&self, reply: Reply) -> Reply {
+        reply
     }
 }
 
@@ -74,8 +80,7 @@ impl TlsFixture {
 
         let address = "127.0.0.1:0".parse().unwrap();
         let budget = ListenerBudget::new(&options);
-        let services =
-            Box::new(|session, _: &_| Box::new(WhoAmIService(session)) as Box<dyn RequestService>);
+        let services = |session, _: &_| WhoAmIService(session);
         let listener = ClientListener::listen(
             rt.handle(),
             address,

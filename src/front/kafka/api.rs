@@ -11,7 +11,7 @@ use corelog_wire::kafka::{ApiKey, ApiVersion};
 use super::call::{KafkaCall, MalformedRequest};
 use super::handlers;
 use crate::access::RequiredAcls;
-use crate::connection::{Reply, RequestEffect, Started, Task};
+use crate::connection::{Reply, RequestEffect, Task};
 
 /// One row of the [`ApiTable`]: a Kafka API, and how it is served.
 #[derive(Debug)]
@@ -23,13 +23,24 @@ pub struct ApiSpec {
     pub estimate: MemoryEstimate,
     /// The operations that the ACLs must allow.
     pub needs: RequiredAcls,
-    /// The entry point of the handler. Returns the task that processes one request.
-    pub start: fn(KafkaCall) -> Task<Started>,
+    pub handler: ApiHandler,
     /// Builds the error response for a client that lacks the required ACL on the cluster.
     ///
     /// Only APIs whose whole request needs that ACL have it. The ACL is then checked before the
     /// handler starts, and the handler doesn't check it again.
     pub refusal: Option<RefuseRequest>,
+}
+
+/// The code that serves the requests of an API.
+#[derive(Clone, Copy, Debug)]
+pub enum ApiHandler {
+    /// The most frequent requests run within their connection's future, and allocate none.
+    Produce,
+    Fetch,
+    /// Like a Produce, it is submitted before the next request starts, and finishes later.
+    MirrorAppend,
+    /// Returns the future of one request's reply. See [`handler!`](crate::handler).
+    Boxed(fn(KafkaCall) -> Task<Reply>),
 }
 
 /// Builds the response to a request that the ACLs deny as a whole. The string is the reason.
@@ -151,14 +162,14 @@ pub(super) fn effect_of(api: ApiKey) -> RequestEffect {
     }
 }
 
-/// Builds an [`ApiSpec::start`] from an async function that returns the complete reply.
+/// Builds an [`ApiHandler`] from an async function that returns the complete reply.
 ///
 /// The optional `after` step runs first, before the handler's memory is reserved. The handler of a
 /// read-only API runs twice if its response has to wait for memory.
 #[macro_export]
 macro_rules! handler {
     ($handler:path $(, after $first:path)?) => {
-        |mut call| {
+        $crate::kafka::ApiHandler::Boxed(|mut call| {
             Box::pin(async move {
                 $($first(&call).await;)?
                 let mut memory = call.response_memory().await;
@@ -171,15 +182,15 @@ macro_rules! handler {
                     drop(credit);
 
                     if let Some(reply) = memory.attach(&call.session, reply).await {
-                        return $crate::Started::Done(reply);
+                        return reply;
                     }
                 }
             })
-        }
+        })
     };
 }
 
-/// Builds a slice of [`ApiSpec`] rows, each written as `Key versions, estimate, start, needs;`.
+/// Builds a slice of [`ApiSpec`] rows, each written as `Key versions, estimate, handler, needs;`.
 ///
 /// A row that ends with `=> refusal` has an [`ApiSpec::refusal`]. Otherwise the handler checks each
 /// resource with [`KafkaCall::authorizer`]. The cluster is then a resource of some requests only,
@@ -188,13 +199,13 @@ macro_rules! handler {
 macro_rules! api_rows {
     (@refusal) => { None };
     (@refusal $refusal:path) => { Some($refusal) };
-    ($($key:ident $versions:expr, $estimate:expr, $start:expr, $needs:expr $(=> $refusal:path)?;)*) => {
+    ($($key:ident $versions:expr, $estimate:expr, $handler:expr, $needs:expr $(=> $refusal:path)?;)*) => {
         &[$($crate::kafka::ApiSpec {
             key: corelog_wire::kafka::ApiKey::$key,
             versions: $versions,
             estimate: $estimate,
             needs: $needs,
-            start: $start,
+            handler: $handler,
             refusal: $crate::api_rows!(@refusal $($refusal)?),
         },)*]
     };
@@ -202,9 +213,9 @@ macro_rules! api_rows {
 
 /// The APIs that producers and consumers call.
 pub(super) static CLIENT_APIS: &[ApiSpec] = api_rows! {
-    Produce 3..=13, MemoryEstimate::Frames(0), handlers::produce::start,
+    Produce 3..=13, MemoryEstimate::Frames(0), ApiHandler::Produce,
         RequiredAcls::on_transactional_id(Write).and_topic(Write);
-    Fetch 4..=18, MemoryEstimate::Frames(4), handlers::fetch::start,
+    Fetch 4..=18, MemoryEstimate::Frames(4), ApiHandler::Fetch,
         RequiredAcls::on_topic(Read).and_cluster(ClusterAction);
     ListOffsets 1..=11, MemoryEstimate::Frames(4), handler!(handlers::list_offsets::handle),
         RequiredAcls::on_topic(Describe);
@@ -261,6 +272,6 @@ pub(super) static CLIENT_APIS: &[ApiSpec] = api_rows! {
     StreamsGroupTopologyDescriptionUpdate 0..=0, MemoryEstimate::Frames(1),
         handler!(handlers::streams_group::update_description),
         RequiredAcls::on_group(Read);
-    MirrorAppend 0..=0, MemoryEstimate::Frames(0), handlers::mirror_append::start,
+    MirrorAppend 0..=0, MemoryEstimate::Frames(0), ApiHandler::MirrorAppend,
         RequiredAcls::on_cluster(ClusterAction).and_topic(Write) => handlers::mirror_append::refuse;
 };

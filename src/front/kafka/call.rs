@@ -44,7 +44,7 @@ pub struct KafkaCall {
     pub(super) refused_batches: Shared<RefusedBatches>,
     correlation_id: i32,
     /// The timing of this request, if it is sampled for metrics.
-    pub(super) timing: Option<Box<RequestTiming>>,
+    pub(super) timing: Option<RequestTiming>,
     /// The request's header and body, without the length prefix.
     frame: BytesMut,
     /// The position in `frame` at which the body starts.

@@ -16,8 +16,8 @@ use super::service::KafkaService;
 use super::share_sessions::ShareSessionCache;
 use super::status_source::StatusSource;
 use crate::connection::{
-    ApiId, ClientListener, FrameLabels, Framing, ListenerBudget, ListenerOptions, PrefixMode,
-    ServiceFactory,
+    ApiId, ClientListener, ClientSession, FrameLabels, Framing, ListenerBudget, ListenerOptions,
+    PrefixMode, ServiceSnapshot,
 };
 use crate::login::{AuthenticatingService, ListenerLogins};
 use crate::operation::LivenessProbe;
@@ -128,18 +128,17 @@ pub fn open(
             audit_label,
         });
 
-        let services: ServiceFactory = Box::new(move |session, snapshot| {
-            let service =
-                Box::new(KafkaService::new(Rc::clone(&context), session.clone(), snapshot));
-            AuthenticatingService::<KafkaLogin>::wrap(
-                service,
+        let new_service = move |session: ClientSession, snapshot: &ServiceSnapshot| {
+            let handlers = KafkaService::new(Rc::clone(&context), session.clone(), snapshot);
+            AuthenticatingService::<KafkaLogin, _>::wrap(
+                handlers,
                 logins.as_ref(),
                 session,
                 LOGIN_FRAMING,
                 snapshot,
             )
-        });
+        };
 
-        ClientListener::listen(rt, address, options, budget, FRAMING, services).await
+        ClientListener::listen(rt, address, options, budget, FRAMING, new_service).await
     })
 }

@@ -9,6 +9,7 @@ mod call;
 mod context;
 mod error;
 mod fetch_sessions;
+mod first_partition;
 pub mod handlers;
 mod listener;
 mod login;
@@ -19,7 +20,7 @@ mod service;
 pub mod share_sessions;
 mod status_source;
 
-pub use api::{ApiSpec, ApiTable, MemoryEstimate, RefuseRequest};
+pub use api::{ApiHandler, ApiSpec, ApiTable, MemoryEstimate, RefuseRequest};
 pub use call::{ApiError, KafkaCall, MalformedRequest};
 #[cfg(test)]
 pub(crate) use listener::FRAMING;

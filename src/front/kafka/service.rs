@@ -1,16 +1,19 @@
 //! Dispatches the request frames of a connection to their handlers.
 
-use std::future::ready;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use corelog_rt::Shared;
+use corelog_base::CoreId;
+use corelog_rt::{ReusableTimer, Shared};
 use corelog_wire::kafka::{ApiKey, ApiVersion, ApiVersionsResponse, Encoder, ErrorCode};
 
-use super::api::effect_of;
+use super::api::{ApiHandler, RefuseRequest, effect_of};
 use super::call::{KafkaCall, ParsedHeader};
 use super::context::KafkaContext;
+use super::first_partition::first_partition;
+use super::handlers::produce::SubmittedAppend;
 use super::refused_batches::RefusedBatches;
 use super::{handlers, quotas};
 use crate::connection::{
@@ -28,6 +31,8 @@ pub(super) struct KafkaService {
     cut_off_lookups: Shared<CutOffLookups>,
     throttle: ConnectionThrottle,
     refused_batches: Shared<RefusedBatches>,
+    /// Ends the waits of Produce requests for their commits.
+    commit_timer: ReusableTimer,
 }
 
 impl KafkaService {
@@ -39,12 +44,31 @@ impl KafkaService {
     ) -> Self {
         Self {
             throttle: ConnectionThrottle::new(&context.broker, &context.quota_ledger, &session),
+            commit_timer: ReusableTimer::new(context.broker.runtime()),
             context,
             peer: session.peer(),
             session,
             cut_off_lookups: Shared::new(snapshot.get().copied().unwrap_or_default()),
             refused_batches: Shared::new(RefusedBatches::default()),
         }
+    }
+
+    /// Parses a frame's header, and finds its API. Returns the reply instead if no handler serves
+    /// the request.
+    fn parse_call(&self, frame: RequestFrame) -> Result<KafkaCall, Reply> {
+        let Ok(header) = ParsedHeader::parse(&frame.bytes) else {
+            return Err(self.reject_unsupported(None));
+        };
+        let Some(api) = self.context.apis.find(header.api_key, header.version) else {
+            return Err(self.reject_unsupported(Some(header)));
+        };
+        if self.should_disconnect(api.key) {
+            tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
+            return Err(Reply::Close);
+        }
+
+        let (context, session) = (Rc::clone(&self.context), self.session.clone());
+        Ok(KafkaCall::new(context, session, self.refused_batches.clone(), api, header, frame))
     }
 
     /// Records a request, and returns whether to close the connection so that the client tries
@@ -122,35 +146,44 @@ fn is_urgent(frame: &[u8]) -> bool {
     urgent_apis.iter().any(|api| Some(api.number()) == key)
 }
 
-/// Starts a request's handler on a node that enforces ACLs. Replies with an error instead if the
-/// whole request needs an ACL on the cluster that the client lacks.
-fn start_if_allowed(call: KafkaCall) -> Task<Started> {
-    call.session.with_grants(|grants| grants.begin_request());
-
-    let api = call.api;
-    let Some(refusal) = api.refusal else {
-        return (api.start)(call);
-    };
-    let Err(denied) = call.authorizer().authorize_cluster() else {
-        return (api.start)(call);
-    };
-
-    Box::pin(async move {
-        let mut memory = ResponseMemory::for_repeatable_request();
-        loop {
-            let credit = call.admit().await;
-            let reply = refusal(&call, &denied.to_string());
-            let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
-            drop(credit);
-
-            if let Some(reply) = memory.attach(&call.session, reply).await {
-                return Started::Done(reply);
-            }
+/// Starts a request's handler. Replies with an error instead if the whole request needs an ACL on
+/// the cluster that the client lacks.
+async fn start_if_allowed(call: KafkaCall) -> Started<SubmittedAppend> {
+    if call.context.access.is_enforced() {
+        call.session.with_grants(|grants| grants.begin_request());
+        if let Some(refusal) = call.api.refusal
+            && let Err(reason) =
+                call.authorizer().authorize_cluster().map_err(|denied| denied.to_string())
+        {
+            return Started::Done(Box::pin(refuse(&call, refusal, &reason)).await);
         }
-    })
+    }
+
+    match call.api.handler {
+        ApiHandler::Produce => handlers::produce::start(call).await,
+        ApiHandler::Fetch => Started::Done(handlers::fetch::run(call).await),
+        ApiHandler::MirrorAppend => Box::pin(handlers::mirror_append::start(call)).await,
+        ApiHandler::Boxed(handler) => Started::Done(handler(call).await),
+    }
+}
+
+/// Builds the response to a request that the ACLs deny for this `reason`, once there is memory.
+async fn refuse(call: &KafkaCall, refusal: RefuseRequest, reason: &str) -> Reply {
+    let mut memory = ResponseMemory::for_repeatable_request();
+    loop {
+        let credit = call.admit().await;
+        let reply = refusal(call, reason).unwrap_or_else(|malformed| call.refuse(&malformed));
+        drop(credit);
+
+        if let Some(reply) = memory.attach(&call.session, reply).await {
+            return reply;
+        }
+    }
 }
 
 impl RequestService for KafkaService {
+    type Submitted = SubmittedAppend;
+
     fn ordering(&self, frame: &[u8]) -> RequestOrdering {
         let append_keys = [ApiKey::Produce.number(), ApiKey::MirrorAppend.number()];
         match frame.first_chunk() {
@@ -189,36 +222,25 @@ impl RequestService for KafkaService {
         quotas::charge_request(&self.throttle, &self.session, frame);
     }
 
-    fn start(&self, frame: RequestFrame) -> Task<Started> {
+    async fn start(&self, frame: RequestFrame) -> Started<SubmittedAppend> {
         if is_urgent(&frame.bytes) {
             self.session.urgent_requests().on_started();
         }
 
-        let Ok(header) = ParsedHeader::parse(&frame.bytes) else {
-            return Box::pin(ready(Started::Done(self.reject_unsupported(None))));
-        };
-        let Some(api) = self.context.apis.find(header.api_key, header.version) else {
-            return Box::pin(ready(Started::Done(self.reject_unsupported(Some(header)))));
-        };
-        if self.should_disconnect(api.key) {
-            tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
-            return Box::pin(ready(Started::Done(Reply::Close)));
+        match self.parse_call(frame) {
+            Ok(call) => self.throttle.charge_start(pin!(start_if_allowed(call))).await,
+            Err(reply) => Started::Done(reply),
         }
+    }
 
-        let call = KafkaCall::new(
-            Rc::clone(&self.context),
-            self.session.clone(),
-            self.refused_batches.clone(),
-            api,
-            header,
-            frame,
-        );
-        let task = if self.context.access.is_enforced() {
-            start_if_allowed(call)
-        } else {
-            (api.start)(call)
-        };
-        self.throttle.charge_task_time(task)
+    async fn finish(&self, submitted: SubmittedAppend) -> Reply {
+        let reply = pin!(handlers::produce::finish(submitted, &self.commit_timer));
+        self.throttle.charge_polls(reply).await
+    }
+
+    fn owner_core(&self, head: &[u8]) -> Option<CoreId> {
+        let broker = &self.context.broker;
+        broker.local_owner(broker.image(|image| first_partition(image, head))?)
     }
 
     fn snapshot(&self) -> Option<ServiceSnapshot> {

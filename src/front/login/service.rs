@@ -4,6 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_base::CoreId;
+
 use super::listener::ListenerLogins;
 use super::state::ConnectionLogin;
 use crate::connection::{
@@ -35,41 +37,53 @@ pub(crate) enum LoginRoute {
 
 /// Wraps a connection's service: runs the login exchange, and passes other requests on only while
 /// the login is valid.
-pub(crate) struct AuthenticatingService<D> {
-    login: Rc<ConnectionLogin>,
+pub(crate) struct AuthenticatingService<D, S> {
+    /// `None` if the connection needs no login, so that all requests pass.
+    login: Option<Rc<ConnectionLogin>>,
     protocol: D,
     /// The framing of the requests before the first login.
     framing: Framing,
     /// The wrapped service, which handles the authenticated requests.
-    handlers: Box<dyn RequestService>,
+    handlers: S,
 }
 
-impl<D: LoginProtocol> AuthenticatingService<D> {
-    /// Wraps `handlers` so that they require a login. Returns them unchanged if the connection
-    /// needs none.
+impl<D: LoginProtocol, S> AuthenticatingService<D, S> {
+    /// Wraps `handlers` so that they require a login, if the connection needs one.
     pub(crate) fn wrap(
-        handlers: Box<dyn RequestService>,
+        handlers: S,
         logins: Option<&Rc<ListenerLogins>>,
         session: ClientSession,
         framing: Framing,
         snapshot: &ServiceSnapshot,
-    ) -> Box<dyn RequestService> {
-        let Some(logins) = logins.filter(|logins| logins.requires_login(&session)) else {
-            return handlers;
-        };
+    ) -> Self {
+        let login = logins.filter(|logins| logins.requires_login(&session)).map(|logins| {
+            ConnectionLogin::new(logins, session, D::HAS_STREAMS, snapshot.get().cloned())
+        });
+        Self { login, protocol: D::default(), framing, handlers }
+    }
 
-        Box::new(Self {
-            login: ConnectionLogin::new(logins, session, D::HAS_STREAMS, snapshot.get().cloned()),
-            protocol: D::default(),
-            framing,
-            handlers,
-        })
+    /// Whether the client has logged in at some time, or need not.
+    fn has_logged_in(&self) -> bool {
+        self.login.as_ref().is_none_or(|login| login.has_logged_in())
+    }
+
+    /// Returns whether a request may reach its handler now. If not, reports the refusal.
+    fn admit_request(&self) -> bool {
+        match &self.login {
+            Some(login) if !login.is_valid() => {
+                login.reject_unauthenticated();
+                false
+            }
+            _ => true,
+        }
     }
 }
 
-impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
+impl<D: LoginProtocol, S: RequestService> RequestService for AuthenticatingService<D, S> {
+    type Submitted = S::Submitted;
+
     fn ordering(&self, frame: &[u8]) -> RequestOrdering {
-        if self.login.has_logged_in() {
+        if self.has_logged_in() {
             self.handlers.ordering(frame)
         } else {
             RequestOrdering::Exclusive
@@ -85,7 +99,7 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
     }
 
     fn throttle_delay(&self, head: &[u8]) -> Duration {
-        if self.login.has_logged_in() { self.handlers.throttle_delay(head) } else { Duration::ZERO }
+        if self.has_logged_in() { self.handlers.throttle_delay(head) } else { Duration::ZERO }
     }
 
     fn expects_response(&self, frame: &[u8]) -> bool {
@@ -93,34 +107,42 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
     }
 
     fn effect(&self, frame: &[u8]) -> RequestEffect {
-        if self.login.has_logged_in() { self.handlers.effect(frame) } else { RequestEffect::None }
+        if self.has_logged_in() { self.handlers.effect(frame) } else { RequestEffect::None }
     }
 
     fn charge_quotas(&self, frame: &[u8]) {
-        if self.login.has_logged_in() {
+        if self.has_logged_in() {
             self.handlers.charge_quotas(frame);
         }
     }
 
-    fn start(&self, frame: RequestFrame) -> Task<Started> {
-        match self.protocol.route(&self.login, frame) {
-            LoginRoute::Public(frame) => self.handlers.start(frame),
-            LoginRoute::Handler(frame) if self.login.is_valid() => self.handlers.start(frame),
-            LoginRoute::Handler(_) => {
-                self.login.reject_unauthenticated();
-                Box::pin(async { Started::Done(Reply::Close) })
-            }
-            LoginRoute::Respond(reply) => Box::pin(async { Started::Done(reply.await) }),
-        }
+    async fn start(&self, frame: RequestFrame) -> Started<S::Submitted> {
+        let route = match &self.login {
+            Some(login) => self.protocol.route(login, frame),
+            None => LoginRoute::Public(frame),
+        };
+        let frame = match route {
+            LoginRoute::Public(frame) => frame,
+            LoginRoute::Handler(frame) if self.admit_request() => frame,
+            LoginRoute::Handler(_) => return Started::Done(Reply::Close),
+            LoginRoute::Respond(reply) => return Started::Done(reply.await),
+        };
+        self.handlers.start(frame).await
+    }
+
+    fn finish(&self, submitted: S::Submitted) -> impl Future<Output = Reply> {
+        self.handlers.finish(submitted)
+    }
+
+    fn owner_core(&self, head: &[u8]) -> Option<CoreId> {
+        self.handlers.owner_core(head)
     }
 
     fn handle_out_of_band(&self, frame: RequestFrame, sender: PushSender) -> OutOfBandReply {
-        if self.login.is_valid() {
-            return self.handlers.handle_out_of_band(frame, sender);
+        if !self.admit_request() {
+            return OutOfBandReply::Done(Reply::Close);
         }
-
-        self.login.reject_unauthenticated();
-        OutOfBandReply::Done(Reply::Close)
+        self.handlers.handle_out_of_band(frame, sender)
     }
 
     fn out_of_band_submitted(&self) -> Task<()> {
@@ -128,9 +150,10 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
     }
 
     fn login_framing(&self) -> Task<Option<Framing>> {
-        let login = Rc::clone(&self.login);
+        let login = self.login.clone();
         let framing = self.framing;
         Box::pin(async move {
+            let login = login?;
             // A node's certificate replaces the SASL exchange.
             login.try_node_certificate().await;
             if login.has_logged_in() { None } else { Some(framing) }
@@ -138,14 +161,21 @@ impl<D: LoginProtocol> RequestService for AuthenticatingService<D> {
     }
 
     fn expelled(&self) -> Task<()> {
-        Box::pin(self.login.expelled())
+        match &self.login {
+            Some(login) => Box::pin(login.expelled()),
+            None => self.handlers.expelled(),
+        }
     }
 
     fn snapshot(&self) -> Option<ServiceSnapshot> {
-        Some(self.handlers.snapshot()?.with(self.login.snapshot()?))
+        let snapshot = self.handlers.snapshot()?;
+        match &self.login {
+            Some(login) => Some(snapshot.with(login.snapshot()?)),
+            None => Some(snapshot),
+        }
     }
 
     fn on_close(&self) -> Task<()> {
-        if self.login.has_logged_in() { self.handlers.on_close() } else { Box::pin(async {}) }
+        if self.has_logged_in() { self.handlers.on_close() } else { Box::pin(async {}) }
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct NativeCall {
     pub(super) session: ClientSession,
     pub(super) header: NativeHeader,
     /// The timestamps of a request that was chosen for timing.
-    pub(super) timing: Option<Box<RequestTiming>>,
+    pub(super) timing: Option<RequestTiming>,
     /// The whole frame: header, archive and payload.
     frame: BytesMut,
     /// The memory reservation for the frame.

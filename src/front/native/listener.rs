@@ -16,8 +16,8 @@ use super::login::NativeLogin;
 use super::route_cache::RouteCache;
 use super::service::{NativeService, peek_api};
 use crate::connection::{
-    ApiId, ClientListener, FrameLabels, Framing, ListenerBudget, ListenerOptions, PrefixMode,
-    ServiceFactory,
+    ApiId, ClientListener, ClientSession, FrameLabels, Framing, ListenerBudget, ListenerOptions,
+    PrefixMode, ServiceSnapshot,
 };
 use crate::login::{AuthenticatingService, ListenerLogins};
 use crate::operation::LivenessProbe;
@@ -92,17 +92,17 @@ pub fn open(
             keepalive_interval: keepalive_interval(options.idle_max),
         });
 
-        let service_factory: ServiceFactory = Box::new(move |session, snapshot| {
-            let handlers = Box::new(NativeService::new(Rc::clone(&context), session.clone()));
-            AuthenticatingService::<NativeLogin>::wrap(
+        let new_service = move |session: ClientSession, snapshot: &ServiceSnapshot| {
+            let handlers = NativeService::new(Rc::clone(&context), session.clone());
+            AuthenticatingService::<NativeLogin, _>::wrap(
                 handlers,
                 logins.as_ref(),
                 session,
                 FRAMING,
                 snapshot,
             )
-        });
+        };
 
-        ClientListener::listen(rt, address, options, budget, FRAMING, service_factory).await
+        ClientListener::listen(rt, address, options, budget, FRAMING, new_service).await
     })
 }

@@ -3,16 +3,18 @@
 use std::cell::OnceCell;
 use std::future::ready;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use corelog_cluster::QuotaKind;
-use corelog_rt::Shared;
+use corelog_rt::{ReusableTimer, Shared};
 use corelog_wire::native::{Api, HEADER_BYTES};
 
 use super::call::{MalformedFrame, NativeCall, effect_of};
 use super::context::NativeContext;
 use super::handlers::heartbeat::HeartbeatQueue;
+use super::handlers::produce::SubmittedNativeProduce;
 use super::handlers::subscribe::{self, SubscribeVersion};
 use super::handlers::{
     fetch, find_coordinator, hello, init_producer, list_offsets, metadata, offsets, produce,
@@ -42,6 +44,8 @@ pub(super) struct NativeService {
     /// Tracks whether the client keeps looking for a coordinator while this node is cut off.
     lookups: Shared<CutOffLookups>,
     throttle: ConnectionThrottle,
+    /// Ends the waits of Produce requests for their commits.
+    commit_timer: ReusableTimer,
 }
 
 impl NativeService {
@@ -51,6 +55,7 @@ impl NativeService {
             heartbeats: OnceCell::new(),
             lookups: Shared::new(CutOffLookups::default()),
             throttle: ConnectionThrottle::new(&context.broker, &context.ledger, &session),
+            commit_timer: ReusableTimer::new(context.broker.runtime()),
             context,
             peer: session.peer(),
             session,
@@ -98,11 +103,37 @@ macro_rules! whole {
                 let reply = $handler(call).await;
                 let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
                 if let Some(reply) = memory.attach(&call.session, reply).await {
-                    return Started::Done(reply);
+                    return reply;
                 }
             }
         })
     };
+}
+
+/// Starts the handler for a request's API and version.
+async fn start_handler(call: NativeCall) -> Started<SubmittedNativeProduce> {
+    let reply: Task<Reply> = match (Api::from_number(call.header.api), call.header.version) {
+        (Some(Api::Produce), 2) => return produce::start::<produce::V2>(call).await,
+        (Some(Api::Produce), 3) => return produce::start::<produce::V3>(call).await,
+        (Some(Api::Fetch), 2) => whole!(call, fetch::handle),
+        (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle),
+        (Some(Api::Hello), 1) => whole!(call, hello::handle),
+        (Some(Api::Hello), 2) => whole!(call, hello::handle_unexpected_login),
+        (Some(Api::Metadata), 1) => whole!(call, metadata::handle_v1),
+        (Some(Api::Metadata), 2) => whole!(call, metadata::handle_v2),
+        (Some(Api::CreateTopic), 1) => whole!(call, topics::create),
+        (Some(Api::DeleteTopic), 1) => whole!(call, topics::delete),
+        (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
+        (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
+        (Some(Api::FindCoordinator), 1) => whole!(call, find_coordinator::handle),
+        (Some(Api::OffsetCommit), 1) => whole!(call, offsets::commit),
+        (Some(Api::OffsetFetch), 1) => whole!(call, offsets::fetch),
+        (Some(Api::InitTransactions), 1) => whole!(call, transactions::init),
+        (Some(Api::TxnOffsetCommit), 1) => whole!(call, offsets::commit_in_transaction),
+        (Some(Api::EndTransaction), 1) => whole!(call, transactions::end),
+        _ => return Started::Done(hello::reply_unsupported(&call)),
+    };
+    Started::Done(reply.await)
 }
 
 /// Returns the API in a frame's header, or `None` if it is unknown or the frame is too short.
@@ -121,6 +152,8 @@ fn byte_quota_kind(frame: &[u8]) -> Option<QuotaKind> {
 }
 
 impl RequestService for NativeService {
+    type Submitted = SubmittedNativeProduce;
+
     fn ordering(&self, frame: &[u8]) -> RequestOrdering {
         match peek_api(frame) {
             Some(Api::Produce) => RequestOrdering::Concurrent,
@@ -154,40 +187,20 @@ impl RequestService for NativeService {
         }
     }
 
-    fn start(&self, frame: RequestFrame) -> Task<Started> {
+    async fn start(&self, frame: RequestFrame) -> Started<SubmittedNativeProduce> {
         let Some(call) = self.parse_call(frame) else {
-            return Box::pin(ready(Started::Done(Reply::Close)));
+            return Started::Done(Reply::Close);
         };
 
-        let api = Api::from_number(call.header.api);
-        if self.should_disconnect(api) {
+        if self.should_disconnect(Api::from_number(call.header.api)) {
             tracing::debug!(peer = %self.peer, "this node is cut off: closing the connection so that the client tries another");
-            return Box::pin(ready(Started::Done(Reply::Close)));
+            return Started::Done(Reply::Close);
         }
+        self.throttle.charge_start(pin!(start_handler(call))).await
+    }
 
-        let request = match (api, call.header.version) {
-            (Some(Api::Produce), 2) => produce::start::<produce::V2>(call),
-            (Some(Api::Produce), 3) => produce::start::<produce::V3>(call),
-            (Some(Api::Fetch), 2) => whole!(call, fetch::handle),
-            (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle),
-            (Some(Api::Hello), 1) => whole!(call, hello::handle),
-            (Some(Api::Hello), 2) => whole!(call, hello::handle_unexpected_login),
-            (Some(Api::Metadata), 1) => whole!(call, metadata::handle_v1),
-            (Some(Api::Metadata), 2) => whole!(call, metadata::handle_v2),
-            (Some(Api::CreateTopic), 1) => whole!(call, topics::create),
-            (Some(Api::DeleteTopic), 1) => whole!(call, topics::delete),
-            (Some(Api::DescribeTopic), 1) => whole!(call, topics::describe),
-            (Some(Api::InitProducer), 1) => whole!(call, init_producer::handle),
-            (Some(Api::FindCoordinator), 1) => whole!(call, find_coordinator::handle),
-            (Some(Api::OffsetCommit), 1) => whole!(call, offsets::commit),
-            (Some(Api::OffsetFetch), 1) => whole!(call, offsets::fetch),
-            (Some(Api::InitTransactions), 1) => whole!(call, transactions::init),
-            (Some(Api::TxnOffsetCommit), 1) => whole!(call, offsets::commit_in_transaction),
-            (Some(Api::EndTransaction), 1) => whole!(call, transactions::end),
-            _ => Box::pin(ready(Started::Done(hello::reply_unsupported(&call)))),
-        };
-
-        self.throttle.charge_task_time(request)
+    async fn finish(&self, submitted: SubmittedNativeProduce) -> Reply {
+        self.throttle.charge_polls(pin!(submitted.finish(&self.commit_timer))).await
     }
 
     fn handle_out_of_band(&self, frame: RequestFrame, sender: PushSender) -> OutOfBandReply {
@@ -210,7 +223,12 @@ impl RequestService for NativeService {
             (Some(Api::Unsubscribe), 1) => subscribe::handle_unsubscribe(&call, subscriptions),
             (Some(Api::GroupHeartbeat), 1) => {
                 let heartbeats = self.heartbeats.get_or_init(HeartbeatQueue::new);
-                return self.throttle.charge_unordered_task_time(heartbeats.start(call, sender));
+                return match heartbeats.start(call, sender) {
+                    OutOfBandReply::Pending(task) => {
+                        OutOfBandReply::Pending(self.throttle.charge_task(task))
+                    }
+                    done => done,
+                };
             }
             _ => Ok(OutOfBandReply::Done(hello::reply_unsupported(&call))),
         };

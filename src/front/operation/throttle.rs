@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::ops::Range;
+use std::pin::Pin;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
@@ -9,7 +10,7 @@ use corelog_broker::Broker;
 use corelog_cluster::QuotaKind;
 use corelog_rt::Runtime;
 
-use crate::connection::{ClientSession, OutOfBandReply, Started, Task};
+use crate::connection::{ClientSession, Started, Task};
 use crate::quota::QuotaLedger;
 
 /// The fixed time that each request is charged in addition to the measured time of its handler. It
@@ -72,47 +73,43 @@ impl ConnectionThrottle {
         account.remaining_throttle(now).min(QUOTA_RECHECK_INTERVAL)
     }
 
-    /// Wraps a request's task, so that the time for which it occupies this core is charged to the
+    /// Runs a stage of a request, and charges the time for which it occupies this core to the
     /// request quota. Waiting for records or for a commit is free.
-    pub(crate) fn charge_task_time(&self, request: Task<Started>) -> Task<Started> {
-        if !self.session.account().has_quota(QuotaKind::Request) {
-            return request;
-        }
-
-        let throttle = self.clone();
-        Box::pin(async move {
-            match throttle.clone().run_and_charge(request).await {
-                Started::Pending(rest) => Started::Pending(Box::pin(throttle.run_and_charge(rest))),
-                Started::Deferred(rest) => Started::Deferred(throttle.charge_task_time(rest)),
-                done @ Started::Done(_) => done,
-            }
-        })
-    }
-
-    /// Charges time like [`ConnectionThrottle::charge_task_time`], for a request whose response may
-    /// be sent out of order.
-    pub(crate) fn charge_unordered_task_time(&self, request: OutOfBandReply) -> OutOfBandReply {
-        match request {
-            OutOfBandReply::Pending(task)
-                if self.session.account().has_quota(QuotaKind::Request) =>
-            {
-                OutOfBandReply::Pending(Box::pin(self.clone().run_and_charge(task)))
-            }
-            other => other,
-        }
-    }
-
-    /// Runs a task, and charges the duration of each poll to the request quota.
-    async fn run_and_charge<T>(self, mut task: Task<T>) -> T {
-        let rt = self.broker.runtime();
+    pub(crate) fn charge_polls<F: Future + Unpin>(
+        &self,
+        mut stage: F,
+    ) -> impl Future<Output = F::Output> {
         let account = self.session.account();
+        let is_charged = account.has_quota(QuotaKind::Request);
 
-        poll_fn(|cx| {
-            let (polled, Range { start, end }) = time_step(rt, || task.as_mut().poll(cx));
+        poll_fn(move |cx| {
+            let mut poll = || Pin::new(&mut stage).poll(cx);
+            if !is_charged {
+                return poll();
+            }
+
+            let (polled, Range { start, end }) = time_step(self.broker.runtime(), poll);
             account.charge(end, QuotaKind::Request, end.since(start).as_secs_f64());
             polled
         })
-        .await
+    }
+
+    /// Starts a request like [`ConnectionThrottle::charge_polls`]. If the request is deferred, its
+    /// submission is charged too.
+    pub(crate) async fn charge_start<S: 'static>(
+        &self,
+        start: impl Future<Output = Started<S>> + Unpin,
+    ) -> Started<S> {
+        match self.charge_polls(start).await {
+            Started::Deferred(submit) => Started::Deferred(self.charge_task(submit)),
+            started => started,
+        }
+    }
+
+    /// Wraps a task that outlives its caller in [`ConnectionThrottle::charge_polls`].
+    pub(crate) fn charge_task<T: 'static>(&self, task: Task<T>) -> Task<T> {
+        let throttle = self.clone();
+        Box::pin(async move { throttle.charge_polls(task).await })
     }
 
     /// Updates the connection's account with the current quotas and principal. Returns the current

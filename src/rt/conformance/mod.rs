@@ -67,6 +67,7 @@ macro_rules! conformance_tests {
             shutdown_outlives_destructors_that_spawn_and_wake
             shutdown_ends_operations_in_flight
             a_timeout_drops_what_it_waited_for
+            a_reusable_timer_keeps_each_deadline
             files_keep_what_is_written
             reads_end_at_the_end_of_the_file
             files_change_their_length

@@ -12,7 +12,9 @@ use super::{
     Harness, SharedCounter, WAIT_TIMEOUT, connected_pair, loopback, receive, spawn_joinable,
     wait_until, with_timeout,
 };
-use corelog_rt::{AlignedBuf, Elapsed, OpenMode, Runtime, Stream, oneshot, timeout, timeout_at};
+use corelog_rt::{
+    AlignedBuf, Elapsed, OpenMode, ReusableTimer, Runtime, Stream, oneshot, timeout, timeout_at,
+};
 
 pub(crate) fn yielding_lets_every_other_task_run<H: Harness>(harness: &H) {
     const TASKS: usize = 100;
@@ -324,5 +326,25 @@ pub(crate) fn a_timeout_drops_what_it_waited_for<H: Harness>(harness: &H) {
 
         let result = timeout(&rt, Duration::from_secs(3600), async { 5 }).await;
         assert_eq!(result, Ok(5));
+    });
+}
+
+pub(crate) fn a_reusable_timer_keeps_each_deadline<H: Harness>(harness: &H) {
+    harness.run(1, |rt| async move {
+        let timer = ReusableTimer::new(&rt);
+        let short = Duration::from_millis(5);
+
+        // The timer of an earlier wait still runs, and expires before or long after this deadline.
+        for earlier_wait in [short, Duration::from_secs(3600)] {
+            assert!(poll_once(timer.sleep_until(rt.now() + earlier_wait)).await.is_none());
+
+            let deadline = rt.now() + 4 * short;
+            let result =
+                timeout(&rt, WAIT_TIMEOUT, timer.timeout_at(deadline, pending::<()>())).await;
+            assert_eq!(result, Ok(Err(Elapsed)));
+            assert!(rt.now() >= deadline);
+        }
+
+        assert_eq!(timer.timeout_at(rt.now(), ready(5)).await, Ok(5));
     });
 }

@@ -32,8 +32,8 @@ const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// One core's io_uring instance, with its operations in flight.
 pub(crate) struct RingDriver {
     state: RefCell<RingState>,
-    /// An empty vector that each reap reuses, so that waking allocates nothing.
-    waker_buffer: RefCell<Vec<Waker>>,
+    /// Empty lists that each reap reuses, so that it allocates nothing.
+    spare_lists: RefCell<ReapedCompletions>,
     pub(super) spare_sends: SpareSends,
 }
 
@@ -57,7 +57,7 @@ impl RingDriver {
     pub(super) fn new() -> io::Result<Rc<Self>> {
         Ok(Rc::new(Self {
             state: RefCell::new(RingState::new()?),
-            waker_buffer: RefCell::new(Vec::new()),
+            spare_lists: RefCell::default(),
             spare_sends: SpareSends::default(),
         }))
     }
@@ -151,30 +151,30 @@ impl RingDriver {
 
     /// Drains the completion queue, and wakes the waiting tasks. Returns the number of completions.
     pub(super) fn reap_completions(&self) -> usize {
-        let mut reaped =
-            ReapedCompletions { wakers: self.waker_buffer.take(), ..ReapedCompletions::default() };
+        let mut reaped = self.spare_lists.take();
         let mut state = self.state.borrow_mut();
         state.drain_completions(&mut reaped);
         for op_id in reaped.accepts_to_cancel.drain(..) {
             state.cancel(op_id, 1);
         }
-        if let Some(op_id) = reaped.eventfd_read {
+        if let Some(op_id) = reaped.eventfd_read.take() {
             state.push_eventfd_read(op_id);
         }
         drop(state);
 
         // A wake-up that failed as a message between rings is repeated through the eventfd.
-        for remote in reaped.failed_wakes {
+        for remote in reaped.failed_wakes.drain(..) {
             remote.unparker().signal();
         }
-        drop(reaped.finished_slots);
+        reaped.finished_slots.clear();
         for waker in reaped.wakers.drain(..) {
             waker.wake();
         }
 
-        // Wakers never reap, so the buffer was not used meanwhile.
-        self.waker_buffer.replace(reaped.wakers);
-        reaped.count
+        // Wakers never reap, so the lists were not used meanwhile.
+        let count = std::mem::take(&mut reaped.count);
+        self.spare_lists.replace(reaped);
+        count
     }
 
     /// Cancels all operations, and waits until the kernel has released the last buffer. Later

@@ -123,17 +123,12 @@ async fn call_coordinator(
         };
     }
 
-    let (result_to, result) = core.open_slot();
-    let _guard = core.guard_slot(result_to.slot);
     let request = ShardRequest::Coordinate(ShardCoordinatorRequest {
         group,
-        result_to,
         request: CoordinatorRequest::Transaction(request),
         verified: TransactionVerification::Unverified,
     });
-    core.call(owner, request, REPLY_WAIT_MAX).await.ok()?;
-
-    match core.wait_for_reply(result, REPLY_WAIT_MAX).await.ok()? {
+    match core.call(owner, request, REPLY_WAIT_MAX).await.ok()? {
         ShardReply::CoordinatorResult(Ok(CoordinatorReply::Transaction(reply))) => Some(reply),
         _ => None,
     }

@@ -1,28 +1,13 @@
-//! The encodings of Raft messages, and of the notifications about leaders and ISRs.
+//! The encodings of the notifications about leaders and ISRs.
 
 use bytes::Bytes;
 use corelog_base::{GatheredBytes, NodeId};
-use corelog_consensus::PeerMessage;
 
 use super::archive::WireType;
 use super::traits::{NotificationCodec, wrong_codec};
 use super::v1::{IsrUpdateV1, LeaderAnnouncementV1};
 use crate::remote::frame::{Frame, FrameError};
 use crate::remote::header::RawHeader;
-
-/// The codec of Raft messages. The crate `consensus` defines the body.
-pub(in crate::remote) struct RaftCodec;
-
-impl NotificationCodec for RaftCodec {
-    fn encode_notification(header: RawHeader, frame: &Frame) -> GatheredBytes {
-        let Frame::Raft(message) = frame else { wrong_codec() };
-        message.encode(&header.to_bytes())
-    }
-
-    fn decode_notification(body: Bytes) -> Result<Frame, FrameError> {
-        PeerMessage::decode(body).map(Frame::Raft).map_err(|_| FrameError)
-    }
-}
 
 /// The codec of announcements of leaders.
 pub(in crate::remote) struct LeadersCodec;

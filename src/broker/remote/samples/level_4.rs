@@ -27,7 +27,7 @@ use crate::status::leaders::LeaderAnnouncement;
 /// Returns the sample requests and notifications of feature level 4.
 pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     let mut frames = vec![
-        ("raft", Frame::Raft(heartbeat())),
+        ("raft", Frame::Raft(heartbeat(1))),
         ("leaders", leaders_frame()),
         ("isr", isr_frame()),
         ("ask/quorum", request_frame(PeerRequest::Quorum)),
@@ -56,10 +56,10 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
 
 /// Returns a Raft heartbeat, decoded from bytes. Only `corelog-consensus` can build a message from
 /// its fields, and that crate has samples of all kinds.
-fn heartbeat() -> PeerMessage {
+pub(in crate::remote) fn heartbeat(first_word: u64) -> PeerMessage {
     // Version 2, kind 6, no flags and no entries.
     let mut bytes = BytesMut::from(&[2, 6, 0, 0, 0, 0, 0, 0][..]);
-    (1..=12).for_each(|word| bytes.put_u64_le(word));
+    (first_word..first_word + 12).for_each(|word| bytes.put_u64_le(word));
     // No priority and no context.
     bytes.put_bytes(0, 16);
     PeerMessage::decode(bytes.freeze()).unwrap()

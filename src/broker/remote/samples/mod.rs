@@ -5,6 +5,7 @@
 //! with several bools has a sample for each. A released sample keeps its name and its value.
 
 pub(super) mod errors;
+pub(super) mod level_10;
 pub(super) mod level_4;
 pub(super) mod level_4_responses;
 pub(super) mod level_5;

@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use corelog_base::{LeaderEpoch, Offset};
+use corelog_base::{GroupId, LeaderEpoch, Offset};
 
 use crate::api::{Isolation, Leadership};
 use crate::replica::Replica;
 use crate::replica::replica::ReplicaHealth;
 use crate::step::effects::Effects;
-use crate::step::watch::{WatchChange, WatchId, WatchLimits, WatchNotice, WatchRequest};
+use crate::step::watch::{
+    NextRead, NoticeToFill, WatchChange, WatchId, WatchLimits, WatchNotice, WatchRequest,
+};
 
 /// The armed watches on one partition.
 pub(in crate::replica) struct PartitionWatches {
@@ -28,6 +30,8 @@ struct ArmedWatch {
     limits: WatchLimits,
     unreported_bytes: u64,
     has_reported: bool,
+    /// The read for the first notice, if that may carry records.
+    next_read: Option<NextRead>,
 }
 
 /// All state of a replica on which the result of a fetch at the end of the log depends.
@@ -57,7 +61,12 @@ struct ReadConditions {
 impl Replica {
     /// Arms a watch. The caller must have read the partition in the same step, so that no change
     /// can happen unnoticed in between.
-    pub(crate) fn arm_watch(&mut self, request: WatchRequest, isolation: Isolation) {
+    pub(crate) fn arm_watch(
+        &mut self,
+        request: WatchRequest,
+        isolation: Isolation,
+        next_read: Option<NextRead>,
+    ) {
         let state = ReadableState::of(self);
         let watches = self.watches.get_or_insert_with(|| {
             Box::new(PartitionWatches { checked: state, armed: BTreeMap::new() })
@@ -72,6 +81,7 @@ impl Replica {
             limits: request.limits,
             unreported_bytes: 0,
             has_reported: false,
+            next_read,
         };
         watches.armed.insert(request.id, watch);
     }
@@ -90,13 +100,11 @@ impl Replica {
 
         watch.limits = limits;
         if watch.is_notice_due() {
-            let notice = watch.report(id, effects);
-            if notice.has_ended {
-                return;
-            }
+            watch.report(self.assignment.group, id, effects);
         }
-
-        watches.armed.insert(id, watch);
+        if !watch.has_ended() {
+            watches.armed.insert(id, watch);
+        }
     }
 
     /// Sends the notices for all that has changed since the last call. The shard calls it after
@@ -124,8 +132,8 @@ impl Replica {
                 return true;
             }
 
-            let notice = watch.report(*id, effects);
-            !notice.has_ended
+            watch.report(self.assignment.group, *id, effects);
+            !watch.has_ended()
         });
     }
 
@@ -161,20 +169,31 @@ impl ArmedWatch {
         self.unreported_bytes >= self.limits.threshold_bytes.min(self.limits.total_bytes)
     }
 
-    /// Sends a notice of the unreported bytes, and returns it.
-    fn report(&mut self, id: WatchId, effects: &mut Effects) -> WatchNotice {
+    /// Whether the watch has reported all the bytes of its limit.
+    fn has_ended(&self) -> bool {
+        self.limits.total_bytes == 0
+    }
+
+    /// Sends a notice of the unreported bytes. It may carry them if it is the watch's only notice.
+    fn report(&mut self, group: GroupId, id: WatchId, effects: &mut Effects) {
+        let Self { isolation, limits, .. } = *self;
         let bytes = std::mem::take(&mut self.unreported_bytes);
         self.limits.total_bytes = self.limits.total_bytes.saturating_sub(bytes);
         self.has_reported = true;
 
-        let notice = WatchNotice {
-            id,
-            generation: self.generation,
-            bytes,
-            has_ended: self.limits.total_bytes == 0,
-        };
-        effects.watch_notices.push(notice);
-        notice
+        let has_ended = self.has_ended();
+        let notice =
+            WatchNotice { id, generation: self.generation, bytes, has_ended, carried: None };
+        match self.next_read.take() {
+            Some(read) if has_ended => effects.notices_to_fill.push(NoticeToFill {
+                notice,
+                group,
+                isolation,
+                limits,
+                read,
+            }),
+            _ => effects.watch_notices.push(notice),
+        }
     }
 
     /// Returns the notice that ends this watch before it has reached its limit.
@@ -184,6 +203,7 @@ impl ArmedWatch {
             generation: self.generation,
             bytes: self.unreported_bytes,
             has_ended: true,
+            carried: None,
         }
     }
 }

@@ -18,8 +18,8 @@ fn watched(isolation: Isolation, limits: WatchLimits) -> ReplicaHarness {
     let mut harness = ReplicaHarness::new(1);
     harness.lead();
 
-    let request = WatchRequest { id: ID, generation: 1, limits };
-    harness.replica.arm_watch(request, isolation);
+    let request = WatchRequest { id: ID, generation: 1, limits, carrying_notices_max: 0 };
+    harness.replica.arm_watch(request, isolation, None);
     harness
 }
 

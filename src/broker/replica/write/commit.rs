@@ -13,6 +13,7 @@ use corelog_partition::ControlSections;
 use corelog_record::{BatchHeader, EndMarker};
 
 use super::append::{AckAwaitingMinIsr, PendingAck};
+use crate::api::items::SmallList;
 use crate::replica::replica::PendingTrim;
 use crate::replica::{Replica, ReplicaContext, ReplicaEvent};
 use crate::step::open_requests::RequestItemId;
@@ -258,7 +259,7 @@ impl Replica {
     fn acknowledge_committed(&mut self, cx: &mut ReplicaContext<'_>) {
         let high_watermark = self.partition.high_watermark();
         let proposed = &mut self.batches.proposed;
-        let committed: Vec<_> = proposed.take_committed(high_watermark).collect();
+        let committed: SmallList<_> = proposed.take_committed(high_watermark).collect();
 
         for ack in committed {
             self.acknowledge_batch(ack, cx);

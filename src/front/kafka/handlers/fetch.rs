@@ -34,7 +34,7 @@ use super::super::fetch_sessions::{
 use super::lone_filler::{fetch_behind_filler, find_lone_filler};
 use super::nearest_replica::{ReplicaRedirect, find_redirects, keep_tiered_reads_at_leader};
 use super::produce_response::{leader_hint, leader_hint_from_error};
-use crate::connection::{KeptFetcher, Reply, SessionPosition, Started, Task};
+use crate::connection::{KeptFetcher, Reply, SessionPosition};
 use crate::operation::{
     AccessDenied, Authorizer, FetchResults, FullFetch, WaitLimit, count_delivered,
     fetch_under_acls, non_negative,
@@ -49,15 +49,13 @@ const FOLLOWER_FETCH_VERSION_MIN: i16 = 11;
 /// The replica id of `kafka-replica-verification`.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// Starts a Fetch request. Unlike `handler!`, it gives up the memory for decoding before the
-/// handler waits for records.
-pub(in super::super) fn start(mut call: KafkaCall) -> Task<Started> {
-    Box::pin(async move {
-        let credit = call.admit().await;
-        let wait_limit = call.prepare_wait(credit);
-        let reply = handle(&call, wait_limit).await;
-        Started::Done(reply.unwrap_or_else(|malformed| call.refuse(&malformed)))
-    })
+/// Runs a Fetch request. Unlike `handler!`, it gives up the memory for decoding before the handler
+/// waits for records.
+pub(in super::super) async fn run(mut call: KafkaCall) -> Reply {
+    let credit = call.admit().await;
+    let wait_limit = call.prepare_wait(credit);
+    let reply = handle(&call, wait_limit).await;
+    reply.unwrap_or_else(|malformed| call.refuse(&malformed))
 }
 
 /// Handles Fetch: updates the session, waits for records, and builds the response.

@@ -19,9 +19,10 @@ use corelog_wire::kafka::{
 
 use super::super::call::{ApiError, KafkaCall, MalformedRequest};
 use super::parts::merge_outcomes;
+use super::produce::SubmittedAppend;
 use super::produce_response::ERROR_MESSAGES_MAX;
 use crate::access::RequiredAcls;
-use crate::connection::{Reply, Started, Task};
+use crate::connection::{Reply, Started};
 use crate::operation::{AuthorizationResult, BatchRejection, TimeSlice, non_negative};
 
 /// The highest end offset of a mirrored batch. It leaves a promoted partition more offsets than it
@@ -40,34 +41,31 @@ struct MirrorAppendPlan {
     valid_parts: Vec<(usize, MirrorPart)>,
 }
 
-/// Validates a MirrorAppend request, and submits or defers it. When the task ends, later requests
+/// Validates a MirrorAppend request, and submits or defers it. When the future ends, later requests
 /// can't overtake its batches.
 ///
 /// It lends no check to other cores, because it decompresses no records.
-pub(in super::super) fn start(call: KafkaCall) -> Task<Started> {
-    Box::pin(async move {
-        let plan = match decode_and_validate(&call).await {
-            Ok(plan) => plan,
-            Err(malformed) => return Started::Done(call.refuse(&malformed)),
-        };
+pub(in super::super) async fn start(call: KafkaCall) -> Started<SubmittedAppend> {
+    let plan = match decode_and_validate(&call).await {
+        Ok(plan) => plan,
+        Err(malformed) => return Started::Done(call.refuse(&malformed)),
+    };
 
-        if call.session.has_deferred_requests() {
-            return Started::Deferred(Box::pin(submit(call, plan)));
-        }
-        submit(call, plan).await
-    })
+    if call.session.has_deferred_requests() {
+        return Started::Deferred(Box::pin(submit(call, plan)));
+    }
+    submit(call, plan).await
 }
 
-/// Submits the valid parts of a request. The task that it returns waits for the outcomes and builds
-/// the response.
-async fn submit(call: KafkaCall, plan: MirrorAppendPlan) -> Started {
+/// Submits the valid parts of a request.
+async fn submit(call: KafkaCall, plan: MirrorAppendPlan) -> Started<SubmittedAppend> {
     let (responder, body, credit) = call.take_body();
     let parts = attach_batch_bytes(body, plan.valid_parts);
     let validations = plan.validations;
     let broker = &responder.context.broker;
     let submitted = broker.submit_mirror(plan.holder, parts, plan.timeout).await;
 
-    Started::Pending(Box::pin(async move {
+    Started::Submitted(SubmittedAppend::Mirror(Box::pin(async move {
         let outcomes = responder.context.broker.finish_mirror(submitted).await;
         let outcomes = merge_outcomes(validations, outcomes);
 
@@ -79,7 +77,7 @@ async fn submit(call: KafkaCall, plan: MirrorAppendPlan) -> Started {
         // The batches are slices of the frame, so its memory stays reserved until here.
         drop(credit);
         reply
-    }))
+    })))
 }
 
 /// Decodes the request and validates each part. Yields between parts if that takes long.

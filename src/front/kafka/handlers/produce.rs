@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use corelog_base::{PartitionIndex, TopicId};
-use corelog_broker::{Acks, Error, Leadership, PartitionKey, ProduceRequest, ProducedBatch};
+use corelog_broker::{
+    Acks, Error, Leadership, PartitionKey, ProduceRequest, ProducedBatch, SubmittedProduce,
+};
 use corelog_coordinator::transactions::TxnProtocol;
 use corelog_record::BatchProducer;
-use corelog_rt::Credit;
+use corelog_rt::{Credit, ReusableTimer};
 use corelog_wire::kafka::{self, ErrorCode, ProduceResponse, TopicProduceResponse};
 use smallvec::SmallVec;
 
@@ -40,8 +42,16 @@ const TOPIC_IDS_VERSION_MIN: i16 = 13;
 /// The `acks` value of a producer that waits for all in-sync replicas.
 const ACKS_ALL: i16 = -1;
 
-/// A Produce request whose batches have been submitted, and which waits for their outcomes.
-struct PendingProduce {
+/// A request whose batches have been submitted, and which waits for their outcomes.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+pub(in super::super) enum SubmittedAppend {
+    Produce(SubmittedProduce, ProduceResponsePlan),
+    /// The future of a MirrorAppend's reply.
+    Mirror(Task<Reply>),
+}
+
+/// What a submitted Produce request needs to build its response.
+pub(in super::super) struct ProduceResponsePlan {
     responder: Responder,
     acks: i16,
     timeout: Duration,
@@ -49,31 +59,30 @@ struct PendingProduce {
     topics: SmallVec<[TopicSlots; 1]>,
     /// The memory reservations of recompressed batches, which are held until the response is built.
     _recompression_credits: Vec<Credit>,
+    /// The frame's reservation, which is held as long, because the batches are slices of the frame.
+    _frame_credit: Credit,
 }
 
-/// Decodes and validates a Produce request, and submits or defers it. When the task ends, later
+/// Decodes and validates a Produce request, and submits or defers it. When the future ends, later
 /// requests can't overtake its batches.
-pub(in super::super) fn start(call: KafkaCall) -> Task<Started> {
-    Box::pin(async move {
-        let mut plan = ProducePlan::default();
-        if let Err(malformed) = plan.decode_and_validate(&call).await {
-            return Started::Done(call.refuse(&malformed));
-        }
+pub(in super::super) async fn start(call: KafkaCall) -> Started<SubmittedAppend> {
+    let mut plan = ProducePlan::default();
+    if let Err(malformed) = plan.decode_and_validate(&call).await {
+        return Started::Done(call.refuse(&malformed));
+    }
 
-        if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
-            return Started::Deferred(Box::pin(async move {
-                let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
-                plan.renumber_batches(&new_indexes);
-                submit(call, plan).await
-            }));
-        }
-        submit(call, plan).await
-    })
+    if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
+        return Started::Deferred(Box::pin(async move {
+            let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
+            plan.renumber_batches(&new_indexes);
+            submit(call, plan).await
+        }));
+    }
+    submit(call, plan).await
 }
 
-/// Submits the batches of a request whose checks have finished. The task that it returns waits for
-/// the outcomes and builds the response.
-async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started {
+/// Submits the batches of a request whose checks have finished.
+async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started<SubmittedAppend> {
     if plan.transactional_id.is_some() {
         // Boxed, so that the future of any other request stays small.
         Box::pin(plan.verify_transactions(&call)).await;
@@ -89,27 +98,32 @@ async fn submit(mut call: KafkaCall, mut plan: ProducePlan) -> Started {
     let request = ProduceRequest { acks, timeout, parts };
     let submitted = responder.context.broker.submit_timed(request, timing).await;
 
-    let mut pending = PendingProduce {
+    let pending = ProduceResponsePlan {
         responder,
         acks: plan.acks,
         timeout: plan.timeout,
         topics: plan.topics,
         _recompression_credits: recompressed,
+        _frame_credit: credit,
     };
-    Started::Pending(Box::pin(async move {
-        let mut outcomes = submitted.outcomes().await;
-        if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(is_leader_unknown)) {
-            Box::pin(pending.await_leader_hints(&mut outcomes)).await;
-        }
+    Started::Submitted(SubmittedAppend::Produce(submitted, pending))
+}
 
-        pending.pass_on_retriable_errors(&outcomes);
-        pending.report_errors(&outcomes);
-        let reply = pending.build_reply(&outcomes);
+/// Waits for the outcomes of a submitted request, and builds its response.
+pub(in super::super) async fn finish(append: SubmittedAppend, timer: &ReusableTimer) -> Reply {
+    let (submitted, mut pending) = match append {
+        SubmittedAppend::Produce(submitted, pending) => (submitted, pending),
+        SubmittedAppend::Mirror(reply) => return reply.await,
+    };
 
-        // The batches are slices of the frame, so its memory stays reserved until here.
-        drop(credit);
-        reply
-    }))
+    let mut outcomes = submitted.outcomes_with(timer).await;
+    if pending.acks != 0 && outcomes.iter().any(|o| o.as_ref().is_err_and(is_leader_unknown)) {
+        Box::pin(pending.await_leader_hints(&mut outcomes)).await;
+    }
+
+    pending.pass_on_retriable_errors(&outcomes);
+    pending.report_errors(&outcomes);
+    pending.build_reply(&outcomes)
 }
 
 /// A decoded and validated Produce request, before its batches are submitted.
@@ -292,7 +306,7 @@ fn authorize_transactional_batches(
     Ok(())
 }
 
-impl PendingProduce {
+impl ProduceResponsePlan {
     /// Waits for the elections during which batches were refused, and adds the new leaders to their
     /// errors. The batches stay refused.
     async fn await_leader_hints(&self, outcomes: &mut [Result<ProducedBatch, Error>]) {

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use corelog_base::TopicId;
-use corelog_broker::{Acks, Broker, Error, ProduceRequest, ProducedBatch};
+use corelog_broker::{Acks, Broker, Error, ProduceRequest, ProducedBatch, SubmittedProduce};
 use corelog_coordinator::transactions::TxnProtocol;
+use corelog_rt::{Credit, ReusableTimer};
 use corelog_wire::kafka::{ApiKey, ErrorCode};
 use corelog_wire::native::v1::ArchivedProducePart;
 use corelog_wire::native::{
@@ -13,9 +14,9 @@ use corelog_wire::native::{
 };
 use smallvec::{SmallVec, smallvec};
 
-use super::super::call::{MalformedFrame, NativeCall};
+use super::super::call::{MalformedFrame, NativeCall, NativeResponder};
 use super::names::validate_name;
-use crate::connection::{ClientSession, Started, Task};
+use crate::connection::{ClientSession, Reply, Started};
 use crate::operation::{
     AcceptedBatches, BatchLocation, BatchRejection, BatchValidator, FailedBatches, TimeSlice,
     TopicRef, ZstdSupport, broker_error_code, is_notable_error,
@@ -35,7 +36,7 @@ pub(in super::super) trait ProduceVersion: 'static {
     /// Validates the archive, and returns the request's fields.
     fn decode_request<'v>(view: &'v FrameView<'_>) -> Result<DecodedProduce<'v>, MalformedFrame>;
     /// Builds the response from the result of each batch.
-    fn build_response(parts: impl Iterator<Item = v2::ProducedPart>) -> Self::Response;
+    fn build_response(parts: Vec<v2::ProducedPart>) -> Self::Response;
 }
 
 /// The fields of a Produce request of any version.
@@ -67,8 +68,8 @@ impl ProduceVersion for V2 {
         })
     }
 
-    fn build_response(parts: impl Iterator<Item = v2::ProducedPart>) -> v2::ProduceResponse {
-        v2::ProduceResponse { parts: parts.collect() }
+    fn build_response(parts: Vec<v2::ProducedPart>) -> v2::ProduceResponse {
+        v2::ProduceResponse { parts }
     }
 }
 
@@ -85,10 +86,8 @@ impl ProduceVersion for V3 {
         })
     }
 
-    fn build_response(
-        parts: impl Iterator<Item = v2::ProducedPart>,
-    ) -> transactions::ProduceResponse {
-        transactions::ProduceResponse { parts: parts.collect() }
+    fn build_response(parts: Vec<v2::ProducedPart>) -> transactions::ProduceResponse {
+        transactions::ProduceResponse { parts }
     }
 }
 
@@ -106,29 +105,51 @@ impl DecodedProduce<'_> {
     }
 }
 
-/// Validates the batches of a Produce request, and submits or defers them. Their order is fixed
-/// when the task completes.
-pub(in super::super) fn start<V: ProduceVersion>(call: NativeCall) -> Task<Started> {
-    Box::pin(async move {
-        let mut plan = match NativeProducePlan::from_call::<V>(&call).await {
-            Ok(plan) => plan,
-            Err(malformed) => return Started::Done(call.refuse(&malformed)),
-        };
-
-        if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
-            return Started::Deferred(Box::pin(async move {
-                let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
-                plan.renumber_batches(new_indexes, |rejection| rejection.error.code);
-                submit::<V>(call, plan).await
-            }));
-        }
-        submit::<V>(call, plan).await
-    })
+/// A Produce request whose batches have been submitted, and which waits for their outcomes.
+pub(in super::super) struct SubmittedNativeProduce {
+    batches: SubmittedProduce,
+    responder: NativeResponder,
+    session: ClientSession,
+    admissions: BatchAdmissions,
+    topic_runs: TopicRuns,
+    /// Encodes the response in the version of the request.
+    respond: fn(&NativeResponder, Vec<v2::ProducedPart>) -> Reply,
+    /// The memory of the frame and of recompressed batches, which is held until all have an
+    /// outcome.
+    _credits: (Credit, Vec<Credit>),
 }
 
-/// Submits the batches of a request whose checks have finished. The future that it returns waits
-/// for their outcomes.
-async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProducePlan) -> Started {
+/// The result of validating each batch of a request: its index among the submitted batches, or the
+/// error that refused it.
+type BatchAdmissions = SmallVec<[Result<usize, ErrorCode>; 1]>;
+/// The topic and the number of each run of consecutive batches, in the order of the request.
+type TopicRuns = SmallVec<[(TopicId, usize); 1]>;
+
+/// Validates the batches of a Produce request, and submits or defers them. Their order is fixed
+/// when the future completes.
+pub(in super::super) async fn start<V: ProduceVersion>(
+    call: NativeCall,
+) -> Started<SubmittedNativeProduce> {
+    let mut plan = match NativeProducePlan::from_call::<V>(&call).await {
+        Ok(plan) => plan,
+        Err(malformed) => return Started::Done(call.refuse(&malformed)),
+    };
+
+    if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
+        return Started::Deferred(Box::pin(async move {
+            let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
+            plan.renumber_batches(new_indexes, |rejection| rejection.error.code);
+            submit::<V>(call, plan).await
+        }));
+    }
+    submit::<V>(call, plan).await
+}
+
+/// Submits the batches of a request whose checks have finished.
+async fn submit<V: ProduceVersion>(
+    mut call: NativeCall,
+    mut plan: NativeProducePlan,
+) -> Started<SubmittedNativeProduce> {
     if let Some(id) = plan.transactional_id.take() {
         // Boxed, so that the future of any other request stays small.
         Box::pin(plan.add_to_transaction(&call, &id)).await;
@@ -139,21 +160,30 @@ async fn submit<V: ProduceVersion>(mut call: NativeCall, mut plan: NativeProduce
     let (responder, payload, credit) = call.into_parts();
     let (parts, recompressed) = plan.batches.take_parts(payload);
     let request = ProduceRequest { acks: plan.acks, timeout: plan.timeout, parts };
-    let submitted = responder.context.broker.submit_timed(request, timing).await;
 
-    let admissions = plan.admissions;
-    let topic_runs = plan.topic_runs;
-    Started::Pending(Box::pin(async move {
-        let outcomes = submitted.outcomes().await;
-        let parts = admissions.iter().map(|admission| response_entry(admission, &outcomes));
-        let codes = parts.clone().map(|part| ErrorCode(part.error));
-        report_errors(&responder.context.broker, &session, &topic_runs, codes);
-        let reply = responder.reply(&V::build_response(parts));
+    Started::Submitted(SubmittedNativeProduce {
+        batches: responder.context.broker.submit_timed(request, timing).await,
+        responder,
+        session,
+        admissions: plan.admissions,
+        topic_runs: plan.topic_runs,
+        respond: |responder, parts| responder.reply(&V::build_response(parts)),
+        _credits: (credit, recompressed),
+    })
+}
 
-        // The memory of the batches stays reserved until all have an outcome.
-        drop((credit, recompressed));
-        reply
-    }))
+impl SubmittedNativeProduce {
+    /// Waits for the outcomes of the batches, and builds the response.
+    pub(in super::super) async fn finish(self, timer: &ReusableTimer) -> Reply {
+        let outcomes = self.batches.outcomes_with(timer).await;
+        let parts = Vec::from_iter(
+            self.admissions.iter().map(|admission| response_entry(admission, &outcomes)),
+        );
+
+        let codes = parts.iter().map(|part| ErrorCode(part.error));
+        report_errors(&self.responder.context.broker, &self.session, &self.topic_runs, codes);
+        (self.respond)(&self.responder, parts)
+    }
 }
 
 /// A validated Produce request: the batches to submit, and the errors of those that were refused.
@@ -163,11 +193,8 @@ struct NativeProducePlan {
     acks: Acks,
     /// How long the broker waits for the acknowledgements.
     timeout: Duration,
-    /// The result of validating each batch of the request: its index among the submitted batches,
-    /// or the error that refused it.
-    admissions: SmallVec<[Result<usize, ErrorCode>; 1]>,
-    /// The topic and the number of each run of consecutive batches, in the order of the request.
-    topic_runs: SmallVec<[(TopicId, usize); 1]>,
+    admissions: BatchAdmissions,
+    topic_runs: TopicRuns,
     /// The accepted batches.
     batches: AcceptedBatches,
 }

@@ -7,5 +7,6 @@ mod handshake;
 mod loopback;
 mod query;
 mod relay;
+mod responses;
 mod tls;
 mod world;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use corelog_base::TopicId;
-use corelog_fuzz::measure;
+use corelog_fuzz::{held_bytes, measure};
 use corelog_wire::kafka::{ApiKey, Encoder, ErrorCode, FetchPartition, FetchRequest, FetchTopic};
 use corelog_wire::native::{Outbound, v2};
 
@@ -123,4 +123,26 @@ fn a_native_request_allocates_little() {
     }
 
     check_per_request(|rounds| check(move |node| produce(node, rounds)), 15.0);
+}
+
+/// A connection's task contains the futures of a Produce and of a Fetch. The count includes the
+/// client's buffers.
+#[test]
+fn an_idle_connection_holds_little_memory() {
+    const CONNECTIONS: isize = 200;
+
+    check(|node| async move {
+        node.create_topic("t", &[]).await;
+        let before = held_bytes();
+
+        let mut clients = Vec::new();
+        for _ in 0..CONNECTIONS {
+            let mut client = node.any_client().await;
+            client.produce("t", 0, &batch(&["a"])).await;
+            clients.push(client);
+        }
+
+        let each = (held_bytes() - before) / CONNECTIONS;
+        assert!((1 << 10..=72 << 10).contains(&each), "{each} bytes per connection");
+    });
 }

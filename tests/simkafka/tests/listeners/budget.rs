@@ -67,22 +67,22 @@ struct TopicClients {
 
 #[test]
 fn a_kafka_request_with_three_replicas() {
-    check_budget(3, Protocol::Kafka, [6.7, 2.9, 3.1, 0.1, 38.5, 164.0, 65.0, 6.6]);
+    check_budget(3, Protocol::Kafka, [6.7, 1.3, 3.1, 0.1, 35.0, 128.5, 64.0, 4.6]);
 }
 
 #[test]
 fn a_native_request_with_three_replicas() {
-    check_budget(3, Protocol::Native, [6.7, 2.6, 3.1, 0.1, 37.0, 148.0, 59.0, 6.6]);
+    check_budget(3, Protocol::Native, [6.7, 1.7, 3.1, 0.1, 34.5, 116.5, 59.0, 4.6]);
 }
 
 #[test]
 fn a_kafka_request_with_one_replica() {
-    check_budget(1, Protocol::Kafka, [2.1, 2.9, 1.1, 0.1, 15.3, 72.5, 31.0, 3.5]);
+    check_budget(1, Protocol::Kafka, [2.1, 1.3, 1.1, 0.1, 11.8, 53.0, 30.0, 1.5]);
 }
 
 #[test]
 fn a_native_request_with_one_replica() {
-    check_budget(1, Protocol::Native, [2.1, 2.6, 1.1, 0.1, 14.0, 57.0, 25.0, 3.5]);
+    check_budget(1, Protocol::Native, [2.1, 1.7, 1.1, 0.1, 11.6, 41.5, 25.0, 1.5]);
 }
 
 /// Runs the load on `node_count` nodes, prints the counts per request, and compares them with

@@ -44,7 +44,7 @@ impl Cost {
     }
 }
 
-/// A produce takes a request and a reply. Its consumer takes a notice, a request and a reply.
+/// A produce takes a request and a reply. Its consumer takes a notice, which carries the record.
 #[test]
 fn a_record_for_a_waiting_consumer_costs_the_same_on_any_number_of_cores() {
     const RECORDS: u32 = 200;
@@ -68,7 +68,7 @@ fn a_record_for_a_waiting_consumer_costs_the_same_on_any_number_of_cores() {
                 let cost = before.since_per(&node, RECORDS);
 
                 let case = format!("{cores} cores, {listing:?}: {cost:?}");
-                assert!(cost.messages <= 5.5, "{case}");
+                assert!(cost.messages <= 3.7, "{case}");
                 assert!(cost.read_bytes <= record.len() as f64, "{case}");
                 // A core that stays idle after a frame also writes that frame's seal.
                 assert!(cost.flushes <= 2.0, "{case}");

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use corelog_base::{Random, TopicId};
+use corelog_base::{CoreId, PartitionIndex, Random, TopicId};
+use corelog_broker::PartitionKey;
 use corelog_wire::kafka::{DeleteTopicState, DeleteTopicsRequest, ErrorCode};
 
 use crate::fixtures::consumer::{Consumer, Listing, Polled};
-use crate::fixtures::node::{TailCache, TestNode, batch, check_with_cache, check_with_memory};
+use crate::fixtures::node::{
+    Client, TailCache, TestNode, batch, check, check_with_cache, check_with_memory, produce_request,
+};
 use crate::fixtures::trio;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -162,6 +165,115 @@ fn a_fetch_that_does_not_wait_reads_from_every_core() {
             consumer.poll().await;
 
             assert!(messages().zip(before).all(|(now, before)| now > before));
+        });
+    }
+}
+
+/// Returns the number of messages that the node's cores have sent to each other.
+fn message_count(node: &TestNode) -> u64 {
+    node.brokers().iter().map(|core| core.stats().mesh_messages).sum()
+}
+
+/// Writes one record of `bytes` to each partition, and returns the messages between cores.
+async fn produce_to_all(node: &TestNode, producer: &mut Client, bytes: usize) -> u64 {
+    let before = message_count(node);
+    for partition in 0..PARTITIONS {
+        producer.produce("t", partition, &batch(&[&"x".repeat(bytes)])).await;
+    }
+    message_count(node) - before
+}
+
+#[test]
+fn a_consumer_that_has_stopped_gets_few_notices_and_later_all_records() {
+    const ROUNDS: i64 = 40;
+
+    for listing in LISTINGS {
+        check_with_cache(CORES, TailCache::On, move |node| async move {
+            let topic = node.create_topic_with_partitions("t", PARTITIONS, &[]).await;
+            let mut producer = node.any_client().await;
+            produce_to_all(&node, &mut producer, 1).await;
+            let without_consumer = produce_to_all(&node, &mut producer, 1).await;
+            let mut consumer = watching(&node, topic, PARTITIONS, listing).await;
+
+            let mut messages = 0;
+            for _ in 2..ROUNDS {
+                messages = produce_to_all(&node, &mut producer, 1).await;
+            }
+            assert_eq!((messages, watch_count(&node)), (without_consumer, 0));
+
+            // The consumer checks that the offsets have no gap.
+            consumer.poll().await;
+            assert_eq!(consumer.offsets, [ROUNDS; PARTITIONS as usize]);
+        });
+    }
+}
+
+#[test]
+fn few_records_are_in_transit_to_a_stalled_core() {
+    check(|node| async move {
+        let topic = node.create_topic_with_partitions("t", 32, &[]).await;
+        let owner = |index| {
+            node.broker(1).local_owner(PartitionKey { topic, partition: PartitionIndex(index) })
+        };
+        let on_core_1 = Vec::from_iter((0..32).filter(|index| owner(*index) == Some(CoreId(1))));
+
+        let mut producer = node.client(1).await;
+        let mut consumer = Consumer::new(node.client(0).await, topic, 32, Listing::Session);
+        consumer.read_to_end().await;
+        consumer.poll().await;
+
+        node.pause_core(0, 2 * SECOND);
+        let before = node.broker(1).stats().mesh_messages;
+        for partition in on_core_1.repeat(16) {
+            producer.produce("t", partition, &batch(&["a"])).await;
+        }
+
+        // After the notices with records, each watch ends with one that has none.
+        let messages = node.broker(1).stats().mesh_messages - before;
+        assert!((64..=64 + on_core_1.len() as u64 + 8).contains(&messages), "{messages}");
+
+        node.runtime().sleep(2 * SECOND).await;
+        consumer.read_to_end().await;
+        assert!(on_core_1.iter().all(|index| consumer.offsets[*index as usize] == 16));
+    });
+}
+
+/// Each request has a batch for every partition, so several notices meet one waiting fetch. Their
+/// sizes lie around the limits of the consumer, and of a response without a reservation.
+#[test]
+fn records_that_come_with_notices_keep_to_the_limits_of_the_fetch() {
+    let limits = [(1 << 20, 1 << 20), (5000, 1 << 20), (1 << 20, 2000), (1, 1)];
+    for (bytes_max, partition_bytes_max) in limits {
+        check_with_cache(CORES, TailCache::On, move |node| async move {
+            let topic = node.create_topic_with_partitions("t", PARTITIONS, &[]).await;
+            let mut consumer = watching(&node, topic, PARTITIONS, Listing::Session).await;
+            (consumer.bytes_max, consumer.partition_bytes_max) = (bytes_max, partition_bytes_max);
+            let mut producer = node.any_client().await;
+
+            for (round, bytes) in (1..).zip([10, 1500, 3000, 30_000, 70_000, 1500, 10]) {
+                let records = batch(&[&"x".repeat(bytes)]);
+                consumer.send().await;
+                node.runtime().sleep(SECOND).await;
+                for partition in 0..PARTITIONS {
+                    producer.send(9, &produce_request("t", topic, partition, &records)).await;
+                }
+
+                let size = records.len() as i32;
+                let batches_max =
+                    if size > partition_bytes_max { 1 } else { (bytes_max / size).max(1) };
+                let mut polled = consumer.receive().await;
+                while consumer.offsets != [round; PARTITIONS as usize] {
+                    assert!(
+                        (1..=batches_max as usize).contains(&polled.record_count),
+                        "{polled:?}"
+                    );
+                    polled = consumer.poll().await;
+                }
+                for _ in 0..PARTITIONS {
+                    producer.read_frame().await.unwrap();
+                }
+            }
+            assert_eq!(node.taken_pool_bytes(), 0);
         });
     }
 }

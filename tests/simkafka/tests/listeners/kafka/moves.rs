@@ -124,6 +124,42 @@ fn simultaneous_producers_get_a_core_each() {
     });
 }
 
+/// Batches of 100 kB are longer than the bytes from which the partition is read.
+#[test]
+fn a_connection_prefers_the_core_of_its_first_partition() {
+    const PARTITIONS: i32 = 4;
+    /// Each request for another core would take two messages.
+    const REQUESTS: u64 = 30;
+
+    check(4, &[], |node| async move {
+        let topic = node.create_topic_with_partitions("wide", PARTITIONS, &[]).await;
+        let messages = || node.brokers().iter().map(|core| core.stats().mesh_messages).sum::<u64>();
+
+        for (partition, (version, bytes)) in
+            (0..).zip([(3, 10), (9, 100_000), (12, 10), (13, 100_000)])
+        {
+            let mut producer = node.client(0).await;
+            let records = batch(&[&"x".repeat(bytes)]);
+            let before = messages();
+            for _ in 0..REQUESTS {
+                producer.call(version, &produce_request("wide", topic, partition, &records)).await;
+            }
+            assert!(messages() - before < REQUESTS, "Produce {version}");
+            producer.close();
+            node.runtime().sleep(SECOND).await;
+
+            let mut consumer = node.client(0).await;
+            let before = messages();
+            for _ in 0..REQUESTS {
+                assert!(!consumer.fetch_all("wide", partition).await.is_empty());
+            }
+            assert!(messages() - before < REQUESTS, "Fetch of partition {partition}");
+            consumer.close();
+            node.runtime().sleep(SECOND).await;
+        }
+    });
+}
+
 #[test]
 fn only_open_connections_that_produce_or_fetch_count() {
     check(4, &[], |node| async move {
