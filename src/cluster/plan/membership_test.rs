@@ -102,6 +102,16 @@ fn a_node_leaves_once_it_has_nothing_any_more() {
 }
 
 #[test]
+fn one_of_two_voters_that_leaves_is_replaced() {
+    let mut image = image_of(&[""; 3], 2);
+    set_state(&mut image, 1, NodeState::Leaving);
+    let mut observed = outage(&[], &[]);
+    observed.needed_voters.insert(NodeId(1));
+
+    check(&mut image, &observed, &[0, 2]);
+}
+
+#[test]
 fn the_only_voter_of_two_nodes_may_leave() {
     let mut image = image_of(&[""; 2], 1);
     set_state(&mut image, 0, NodeState::Leaving);

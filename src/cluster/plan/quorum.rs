@@ -49,7 +49,7 @@ fn nodes_of(members: &[RaftMember]) -> Vec<NodeId> {
 }
 
 /// Returns the quorum of three or five candidates that tolerates the most failures. With fewer
-/// candidates, the current voters stay.
+/// candidates, the number of voters stays as far as possible.
 fn best_quorum(
     image: &MetadataImage,
     candidates: &[RaftMember],
@@ -61,13 +61,13 @@ fn best_quorum(
     let best = quorums.max_by_key(|voters| fault_tolerance(image, voters, is_alive));
 
     best.unwrap_or_else(|| {
-        // A quorum of two needs both voters. So a cluster of two keeps its voters, unless its only
-        // voter leaves.
-        let mut voters: Vec<RaftMember> =
-            candidates.iter().filter(|m| image.voters().contains(m)).copied().collect();
-        if voters.is_empty() {
-            voters = pick_voters(image, candidates, candidates.len().min(1), is_alive);
-        }
+        // Two voters must both run, and one voter must not lose its disk. Neither is better, so a
+        // cluster of two keeps what it has, and only replaces the voters that leave.
+        let (mut voters, others): (Vec<RaftMember>, Vec<RaftMember>) =
+            candidates.iter().partition(|member| image.voters().contains(member));
+        let missing = image.voters().len().max(1).saturating_sub(voters.len());
+        voters.extend(pick_voters(image, &others, missing.min(others.len()), is_alive));
+        voters.cold_sort_by_key(|member| member.node);
         voters
     })
 }
