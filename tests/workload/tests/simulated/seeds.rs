@@ -214,8 +214,10 @@ fn a_seed_replays_identically() {
 /// committed.
 #[test]
 fn a_node_that_starts_with_its_memory_full_catches_up() {
-    let report = watch_seed("rotten", || cluster::run(1152, &cluster::ClusterRunOptions::rotten()));
-    assert!(report.fault_counts.power_losses > 0);
+    let run = |seed| cluster::run(seed, &cluster::ClusterRunOptions::rotten());
+    let (reports, failures) = run_seeds("rotten", 1150..1155, FAILURES_MAX, run);
+    assert_eq!(failures, []);
+    assert!(reports.iter().any(|(_, report)| report.fault_counts.power_losses > 0));
 }
 
 /// A majority of flushed copies is enough, also where the disk that hangs is the leader's.
