@@ -62,6 +62,8 @@ fn unreadable_batch() -> BytesMut {
 /// Returns a connection of core 0 that has just become busy, with batches for partition 3.
 async fn busy_client(node: &TestNode) -> Client {
     let mut client = node.client(0).await;
+    // A first request without partitions keeps the connection on its core.
+    client.call(11, &FetchRequest::default()).await;
     for _ in 0..WARM_UP_COUNT {
         assert_eq!(client.produce("t", 3, &large_batch("")).await.0, NONE);
     }

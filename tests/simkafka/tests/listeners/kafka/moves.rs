@@ -379,7 +379,8 @@ fn a_throttled_connection_stays_throttled_on_its_new_core() {
         let start = node.runtime().now();
         assert_eq!(client.produce("t", 0, &batch(&["a"])).await, (NONE, 0));
         assert!(node.runtime().now().since(start) > 4 * SECOND);
-        assert_eq!(adopted(&node), [0, 1, 0, 0]);
+        // Core 2 owns the partition.
+        assert_eq!(adopted(&node), [0, 0, 1, 0]);
     });
 }
 
