@@ -112,6 +112,15 @@ fn one_of_two_voters_that_leaves_is_replaced() {
 }
 
 #[test]
+fn one_of_two_voters_that_leaves_waits_for_a_replacement_that_restarts() {
+    let mut image = image_of(&[""; 3], 2);
+    set_state(&mut image, 1, NodeState::Leaving);
+
+    check(&mut image, &outage(&[2], &[]), &[0, 1]);
+    check(&mut image, &outage(&[2], &[2]), &[0]);
+}
+
+#[test]
 fn the_only_voter_of_two_nodes_may_leave() {
     let mut image = image_of(&[""; 2], 1);
     set_state(&mut image, 0, NodeState::Leaving);

@@ -22,10 +22,11 @@ pub(super) fn choose_voters(
     members: &[RaftMember],
 ) -> Vec<RaftMember> {
     let current = image.voters();
+    let stays = |member: &RaftMember| {
+        image.node(member.node).is_some_and(|node| node.state != NodeState::Leaving)
+    };
     let may_vote = |member: &RaftMember| {
-        let node = image.node(member.node);
-        node.is_some_and(|node| node.state != NodeState::Leaving)
-            && (current.contains(member) || observed.is_reachable(member.node))
+        stays(member) && (current.contains(member) || observed.is_reachable(member.node))
     };
     let candidates: Vec<RaftMember> = members.iter().copied().filter(may_vote).collect();
 
@@ -36,7 +37,15 @@ pub(super) fn choose_voters(
 
     let is_in_sync = |node| observed.is_in_sync(GroupId::METADATA, node);
     let chosen = best_quorum(image, &candidates, &is_in_sync);
-    if observed.reaches_majority(&nodes_of(&chosen)) { chosen } else { current.to_vec() }
+
+    // A cluster of two keeps its number of voters, so the last but one waits for its replacement.
+    let may_return = |member: &RaftMember| {
+        stays(member) && !may_vote(member) && !observed.lost.contains(&member.node)
+    };
+    let awaits_replacement =
+        chosen.len() == 1 && current.len() > 1 && members.iter().any(may_return);
+    let can_change = !awaits_replacement && observed.reaches_majority(&nodes_of(&chosen));
+    if can_change { chosen } else { current.to_vec() }
 }
 
 /// Returns whether both lists have the same members, in any order.
