@@ -52,10 +52,13 @@ pub struct MemoryPools {
     /// Memory for the state of subscriptions. No request waits for it, because it may be held for
     /// hours.
     pub(crate) streams: Credits,
+    /// Memory for fetches that list many partitions, while they run. Only they wait for it.
+    pub(crate) fetches: Credits,
 }
 
 impl ListenerBudget {
-    /// Creates the budget of one core, and divides `options.memory_bytes` among the pools.
+    /// Creates the budget of one core, and divides `options.memory_bytes` among the pools. The pool
+    /// for fetches comes on top.
     pub fn new(options: &ListenerOptions) -> Self {
         let total = options.memory_bytes;
         // Frames get three quarters. Of the rest, responses get 12/16, work 3/16 and streams 1/16.
@@ -71,6 +74,7 @@ impl ListenerBudget {
                 work: Credits::new(work),
                 responses: TransferPool::new(responses, responses / 2),
                 streams: Credits::new(streams),
+                fetches: Credits::new(total / 8),
             }),
             principal_shares: Shared::new(BTreeMap::new()),
             limiter: None,
@@ -103,7 +107,7 @@ impl ListenerBudget {
         principal: Principal,
         options: &ListenerOptions,
     ) -> Rc<MemoryPools> {
-        let MemoryPools { frames, work, responses, streams } = &*self.pools;
+        let MemoryPools { frames, work, responses, streams, fetches } = &*self.pools;
 
         self.principal_shares.with(|shares| {
             let entry = shares.entry(principal).or_default();
@@ -119,6 +123,7 @@ impl ListenerBudget {
                 // A larger share, because a subscription beyond it is refused instead of
                 // waiting.
                 streams: streams.share(streams.total() / 4 * 3),
+                fetches: fetches.share(fetches.total() / 2),
             });
             *entry = Rc::downgrade(&share);
             share

@@ -1,7 +1,7 @@
 //! Keeps a consumer's fetcher between its fetches, as far as there is memory for its watches.
 //!
-//! A running fetch is not charged for its watches. They are bounded by the limits on sessions and
-//! on the size of a waiting request.
+//! A running fetch is charged for the partitions that its request lists. The limits on sessions
+//! bound the others.
 
 use std::cell::Cell;
 

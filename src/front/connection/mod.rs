@@ -75,4 +75,3 @@ pub(crate) use service::{
 };
 pub use service::{Reply, Task};
 pub(crate) use session::ClientSession;
-pub(crate) use speed::ClientSpeed;

@@ -102,7 +102,7 @@ impl TransferPool {
 
     /// Reserves `bytes` that the caller can do without, such as for a larger response. It leaves a
     /// quarter of the common part and half of the others for reservations that can't be smaller.
-    pub(crate) fn try_reserve_spare(&self, speed: ClientSpeed, bytes: u64) -> Option<Credit> {
+    pub(super) fn try_reserve_spare(&self, speed: ClientSpeed, bytes: u64) -> Option<Credit> {
         let admission = self
             .common
             .try_take_leaving(bytes, 4)

@@ -215,7 +215,7 @@ macro_rules! api_rows {
 pub(super) static CLIENT_APIS: &[ApiSpec] = api_rows! {
     Produce 3..=13, MemoryEstimate::Frames(0), ApiHandler::Produce,
         RequiredAcls::on_transactional_id(Write).and_topic(Write);
-    Fetch 4..=18, MemoryEstimate::Frames(4), ApiHandler::Fetch,
+    Fetch 4..=18, MemoryEstimate::Handler, ApiHandler::Fetch,
         RequiredAcls::on_topic(Read).and_cluster(ClusterAction);
     ListOffsets 1..=11, MemoryEstimate::Frames(4), handler!(handlers::list_offsets::handle),
         RequiredAcls::on_topic(Describe);

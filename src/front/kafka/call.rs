@@ -17,7 +17,7 @@ use crate::connection::{
     ApiId, ClientSession, Reply, RequestEffect, RequestFrame, ResponseFrame, ResponseMemory,
 };
 pub use crate::operation::ApiError;
-use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
+use crate::operation::{Authorizer, FrameMemory, RequestOrigin};
 
 /// The error for a request that can't be decoded. The connection is then closed, as in Kafka.
 #[derive(Debug)]
@@ -123,11 +123,11 @@ impl KafkaCall {
         (responder, body, self.frame_credit)
     }
 
-    /// Prepares the request for a long wait for records. `decoded` is the reservation from
-    /// [`KafkaCall::admit`].
-    pub(super) fn prepare_wait(&mut self, decoded: Credit) -> WaitLimit {
-        let frame = FrameMemory { credit: &mut self.frame_credit, is_pooled: self.is_frame_pooled };
-        WaitLimit::for_request(frame, decoded, self.session.pools())
+    /// Takes the frame's reservation, for a request that may wait long for records.
+    pub(super) fn take_frame_memory(&mut self) -> FrameMemory {
+        let nothing = self.session.pools().frames.memory.take_nothing();
+        let credit = std::mem::replace(&mut self.frame_credit, nothing);
+        FrameMemory { credit, is_pooled: self.is_frame_pooled }
     }
 
     /// Frees the body and the frame's reservation, before a long wait that needs only the header.

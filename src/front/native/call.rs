@@ -16,7 +16,7 @@ use crate::access::RequiredAcls;
 use crate::connection::{
     ClientSession, Reply, RequestEffect, RequestFrame, ResponseFrame, ResponseMemory,
 };
-use crate::operation::{Authorizer, FrameMemory, RequestOrigin, WaitLimit};
+use crate::operation::{Authorizer, FrameMemory, RequestOrigin};
 
 /// The error for a request that violates the native protocol. The connection is closed.
 #[derive(Debug)]
@@ -113,8 +113,6 @@ impl NativeCall {
     /// Returns the helper that reserves the memory of this request's response once it is built.
     pub(super) async fn response_memory(&self) -> ResponseMemory {
         match Api::from_number(self.header.api) {
-            // A fetch has charged its quota, and reserves the memory for its records itself.
-            Some(Api::Fetch) => ResponseMemory::for_single_run(&self.session, 0).await,
             Some(Api::Hello) => ResponseMemory::for_repeatable_request(),
             Some(api) if effect_of(api) == RequestEffect::None => {
                 ResponseMemory::for_repeatable_request()
@@ -124,11 +122,11 @@ impl NativeCall {
         }
     }
 
-    /// Prepares the request for a long wait for records. `decoded` is the reservation from
-    /// [`NativeCall::reserve_memory`].
-    pub(super) fn prepare_wait(&mut self, decoded: Credit) -> WaitLimit {
-        let frame = FrameMemory { credit: &mut self.credit, is_pooled: self.is_frame_pooled };
-        WaitLimit::for_request(frame, decoded, self.session.pools())
+    /// Takes the frame's reservation, for a request that may wait long for records.
+    pub(super) fn take_frame_memory(&mut self) -> FrameMemory {
+        let nothing = self.session.pools().frames.memory.take_nothing();
+        let credit = std::mem::replace(&mut self.credit, nothing);
+        FrameMemory { credit, is_pooled: self.is_frame_pooled }
     }
 
     /// Splits the call into a handle for the reply, the payload, and the frame's memory

@@ -96,8 +96,7 @@ impl NativeService {
 macro_rules! whole {
     ($call:ident, $handler:path) => {
         Box::pin(async move {
-            // A handler that waits for long changes the call, to release its memory.
-            let call = &mut { $call };
+            let call = &$call;
             let mut memory = call.response_memory().await;
             loop {
                 let reply = $handler(call).await;
@@ -110,12 +109,13 @@ macro_rules! whole {
     };
 }
 
-/// Starts the handler for a request's API and version.
+/// Starts the handler for a request's API and version. The most frequent requests run within their
+/// connection's future, and allocate none.
 async fn start_handler(call: NativeCall) -> Started<SubmittedNativeProduce> {
     let reply: Task<Reply> = match (Api::from_number(call.header.api), call.header.version) {
         (Some(Api::Produce), 2) => return produce::start::<produce::V2>(call).await,
         (Some(Api::Produce), 3) => return produce::start::<produce::V3>(call).await,
-        (Some(Api::Fetch), 2) => whole!(call, fetch::handle),
+        (Some(Api::Fetch), 2) => return Started::Done(fetch::run(call).await),
         (Some(Api::ListOffsets), 2) => whole!(call, list_offsets::handle),
         (Some(Api::Hello), 1) => whole!(call, hello::handle),
         (Some(Api::Hello), 2) => whole!(call, hello::handle_unexpected_login),

@@ -7,24 +7,23 @@ use std::time::Duration;
 
 use corelog_rt::Credit;
 
-use crate::connection::{ClientSpeed, MemoryPools};
+use crate::connection::MemoryPools;
 
-/// The memory for a decoded request that counts as its connection's own. It is enough for several
-/// hundred partitions.
-const PRIVATE_DECODED_BYTES_MAX: u64 = 64 << 10;
+/// The memory that a running fetch takes per listed partition: its entries in the decoded request,
+/// its cursor, its watch, and its outcome.
+const LISTED_PARTITION_BYTES: u64 = 768;
+/// The number of listed partitions whose memory counts as their connection's own.
+const PRIVATE_PARTITIONS_MAX: usize = 512;
 /// The longest wait of any request, so that a client's mistake holds no resources for hours.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The longest wait of a request that holds memory for which slow senders may wait.
-const BORROWING_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The longest wait of a request that has found no memory for waiting.
+/// The longest wait of a request that holds memory for which others may wait.
 const SHORT_WAIT_MAX: Duration = Duration::from_millis(100);
-/// Waiting requests leave this fraction of their pool free. They still work without that memory,
-/// but a subscription is refused.
-const FREE_POOL_DIVISOR: u64 = 4;
+/// Requests that wait for long leave this fraction of their pool to those that wait briefly.
+const SHORT_WAIT_POOL_DIVISOR: u64 = 4;
 
 /// The reservation for a request's frame.
-pub(crate) struct FrameMemory<'a> {
-    pub(crate) credit: &'a mut Credit,
+pub(crate) struct FrameMemory {
+    pub(crate) credit: Credit,
     /// Whether the credit is from the core's pool, and not the connection's own.
     pub(crate) is_pooled: bool,
 }
@@ -32,45 +31,39 @@ pub(crate) struct FrameMemory<'a> {
 /// How long a request may wait for records, and the memory that it holds meanwhile.
 pub(crate) struct WaitLimit {
     pub(crate) wait_max: Duration,
-    _credit: Option<Credit>,
+    _frame_credit: Credit,
+    _fetch_credit: Option<Credit>,
 }
 
 impl WaitLimit {
-    /// Releases the reservations of a request's frame and of its decoded form, and charges both to
-    /// the pool for subscriptions, for which no request waits. If that is short, the request
-    /// borrows from the part of the frame pool that slow senders use.
+    /// Charges a request that lists `partition_count` partitions to the pool for fetches, and
+    /// releases its frame's reservation.
     ///
-    /// If that is short too, it waits only briefly. It then keeps its frame's reservation, which
-    /// also bounds its decoded form. It never keeps work memory, because it may still have to wait
-    /// for the memory of its response.
-    pub(crate) fn for_request(
-        frame: FrameMemory<'_>,
-        decoded: Credit,
+    /// If that pool is short, the request keeps its frame's reservation and waits for its turn. It
+    /// then waits only briefly for records, so that the next request gets a turn.
+    pub(crate) async fn reserve(
+        frame: FrameMemory,
+        partition_count: usize,
         pools: &MemoryPools,
     ) -> Self {
-        let mut bytes = decoded.amount().saturating_sub(PRIVATE_DECODED_BYTES_MAX);
-        if frame.is_pooled {
-            bytes += frame.credit.amount();
-        }
-        if bytes == 0 {
-            return Self::new(WAIT_MAX, None);
-        }
+        let FrameMemory { credit: mut frame_credit, is_pooled } = frame;
+        // A frame counts twice, because the fetch copies the names of its topics.
+        let frame_bytes = if is_pooled { 2 * frame_credit.amount() } else { 0 };
+        let pooled_partitions = partition_count.saturating_sub(PRIVATE_PARTITIONS_MAX) as u64;
+        let bytes = frame_bytes + pooled_partitions * LISTED_PARTITION_BYTES;
 
-        let limit = if let Some(credit) = pools.streams.try_take_leaving(bytes, FREE_POOL_DIVISOR) {
-            Self::new(WAIT_MAX, Some(credit))
-        } else if let Some(credit) = pools.frames.try_reserve_spare(ClientSpeed::Slow, bytes) {
-            Self::new(BORROWING_WAIT_MAX, Some(credit))
+        let pool = &pools.fetches;
+        let (wait_max, fetch_credit) = if bytes == 0 {
+            (WAIT_MAX, None)
+        } else if let Some(credit) = pool.try_take_leaving(bytes, SHORT_WAIT_POOL_DIVISOR) {
+            if is_pooled {
+                frame_credit.shrink_to(0);
+            }
+            (WAIT_MAX, Some(credit))
         } else {
-            return Self::new(SHORT_WAIT_MAX, None);
+            let credit = pool.take(bytes.min(pool.total() / SHORT_WAIT_POOL_DIVISOR)).await;
+            (SHORT_WAIT_MAX, Some(credit))
         };
-
-        if frame.is_pooled {
-            frame.credit.shrink_to(0);
-        }
-        limit
-    }
-
-    fn new(wait_max: Duration, credit: Option<Credit>) -> Self {
-        Self { wait_max, _credit: credit }
+        Self { wait_max, _frame_credit: frame_credit, _fetch_credit: fetch_credit }
     }
 }

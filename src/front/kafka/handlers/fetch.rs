@@ -36,7 +36,7 @@ use super::nearest_replica::{ReplicaRedirect, find_redirects, keep_tiered_reads_
 use super::produce_response::{leader_hint, leader_hint_from_error};
 use crate::connection::{KeptFetcher, Reply, SessionPosition};
 use crate::operation::{
-    AccessDenied, Authorizer, FetchResults, FullFetch, WaitLimit, count_delivered,
+    AccessDenied, Authorizer, FetchResults, FrameMemory, FullFetch, WaitLimit, count_delivered,
     fetch_under_acls, non_negative,
 };
 
@@ -49,18 +49,18 @@ const FOLLOWER_FETCH_VERSION_MIN: i16 = 11;
 /// The replica id of `kafka-replica-verification`.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// Runs a Fetch request. Unlike `handler!`, it gives up the memory for decoding before the handler
-/// waits for records.
+/// Runs a Fetch request. Unlike `handler!`, it takes no work memory, because it may wait for long.
 pub(in super::super) async fn run(mut call: KafkaCall) -> Reply {
-    let credit = call.admit().await;
-    let wait_limit = call.prepare_wait(credit);
-    let reply = handle(&call, wait_limit).await;
+    let frame = call.take_frame_memory();
+    let reply = handle(&call, frame).await;
     reply.unwrap_or_else(|malformed| call.refuse(&malformed))
 }
 
 /// Handles Fetch: updates the session, waits for records, and builds the response.
-async fn handle(call: &KafkaCall, wait_limit: WaitLimit) -> Result<Reply, MalformedRequest> {
+async fn handle(call: &KafkaCall, frame: FrameMemory) -> Result<Reply, MalformedRequest> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
+    let wait_limit = WaitLimit::reserve(frame, count_listed(&request), call.session.pools()).await;
+
     let context = &call.context;
     let rt = context.broker.runtime();
     let now = rt.now();
@@ -96,6 +96,13 @@ async fn handle(call: &KafkaCall, wait_limit: WaitLimit) -> Result<Reply, Malfor
     let pool = &call.session.pools().streams;
     call.session.fetcher().keep(fetch.kept, pool);
     Ok(reply)
+}
+
+/// Counts the partitions that a request lists, to fetch or to forget them.
+fn count_listed(request: &kafka::FetchRequest<'_>) -> usize {
+    let fetched = request.topics.iter().map(|topic| topic.partitions.len());
+    let forgotten = request.forgotten_topics_data.iter().map(|topic| topic.partitions.len());
+    fetched.chain(forgotten).sum()
 }
 
 /// A Fetch request that has been applied to its session.

@@ -39,7 +39,7 @@ use super::shares::{
     share_settings, update_session,
 };
 use crate::connection::{ClientSession, Reply};
-use crate::operation::TimeSlice;
+use crate::operation::{TimeSlice, WaitLimit};
 
 /// The upper limit for a request's `max_bytes`.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
@@ -194,10 +194,11 @@ impl AcquireBudget<'_> {
 
 /// Handles ShareFetch: updates the session, applies the acknowledgements, and acquires records.
 pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, MalformedRequest> {
-    let credit = call.admit().await;
-    let wait_limit = call.prepare_wait(credit);
-
+    let frame = call.take_frame_memory();
     let request = ShareFetchRequest::decode(call.version, call.body())?;
+    let listed_count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let wait_limit = WaitLimit::reserve(frame, listed_count, call.session.pools()).await;
+
     let error_response = |error_code: ErrorCode| ShareFetchResponse {
         error_code,
         error_message: error_code.name(),

@@ -17,24 +17,34 @@ use corelog_rt::Credit;
 use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{MalformedFrame, NativeCall};
-use crate::connection::Reply;
-use crate::operation::{FetchResults, FullFetch, WaitLimit, broker_error_code, non_negative};
+use crate::connection::{Reply, ResponseMemory};
+use crate::operation::{
+    FetchResults, FrameMemory, FullFetch, WaitLimit, broker_error_code, non_negative,
+};
 
-/// The memory to reserve for a decoded request, as a multiple of its frame's size.
-const DECODED_SIZE_FACTOR: u64 = 4;
 /// The most partitions in a Fetch. Each takes 56 bytes of the response, plus some for aborted
 /// transactions.
 const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
+/// Runs a Fetch request.
+pub(in super::super) async fn run(mut call: NativeCall) -> Reply {
+    let frame = call.take_frame_memory();
+    let reply = handle(&call, frame).await;
+    let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
+
+    // The fetch has charged its quota, so it can't be repeated.
+    let mut memory = ResponseMemory::for_single_run(&call.session, 0).await;
+    memory.attach(&call.session, reply).await.expect("a single run keeps its reply")
+}
+
 /// Handles Fetch: responds with each partition's batches, or with its error.
-pub(in super::super) async fn handle(call: &mut NativeCall) -> Result<Reply, MalformedFrame> {
-    let credit = call.reserve_memory(call.frame_bytes() * DECODED_SIZE_FACTOR).await;
-    let wait_limit = call.prepare_wait(credit);
+async fn handle(call: &NativeCall, frame: FrameMemory) -> Result<Reply, MalformedFrame> {
     let view = call.view()?;
     let request = view.read::<v2::FetchRequest>()?;
     if request.parts.len() > PARTS_MAX {
         return Err(MalformedFrame::TOO_MANY_PARTS);
     }
+    let wait_limit = WaitLimit::reserve(frame, request.parts.len(), call.session.pools()).await;
 
     let full_fetch = FullFetch {
         parts: request.parts.iter().map(|p| Ok(decode_fetch_part(p))).collect(),

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use corelog_base::TopicId;
+use corelog_fuzz::held_bytes;
 use corelog_wire::kafka::{ErrorCode, FetchPartition, FetchRequest, FetchResponse};
 
 use super::fetch::{filled, partition, request, told};
-use crate::fixtures::node::{TestNode, batch, check, check_on_disk};
+use crate::fixtures::node::{TestNode, batch, check, check_on_cores, check_on_disk};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -76,7 +77,7 @@ async fn poll(node: &TestNode, id: TopicId, parts: usize, bytes_min: i32) -> (Du
 }
 
 /// Any number of small polls may wait, however much they wait for. A large one moves its memory to
-/// the pool for which no request waits.
+/// the pool for fetches.
 #[test]
 fn who_waits_long_holds_no_memory_that_others_need() {
     check(|node| async move {
@@ -89,38 +90,58 @@ fn who_waits_long_holds_no_memory_that_others_need() {
     });
 }
 
-/// A core's pool for subscriptions has 4 MiB. It holds one such poll, and a quarter stays free. The
-/// next one borrows from the memory for slow senders, and only without that its wait is brief.
+/// A core's pool for fetches has 32 MiB. It holds two such polls, and a quarter stays free.
 #[test]
 fn a_large_poll_waits_less_while_others_have_the_memory_for_waiting() {
-    check(|node| async move {
-        let id = filled(&node, "t").await;
-        let free_bytes = || node.kafka_listener(0).free_stream_bytes();
-        let pool_bytes = free_bytes();
-        let mut first = node.client(0).await;
+    check_on_cores(1, &[], |node, _| async move {
+        let id = node.create_topic("t", &[]).await;
         let mut wide = request("t", id, vec![partition(3, 0); 12_000]);
         wide.max_wait_ms = 120_000;
-        first.send(13, &wide).await;
+        let mut earlier = [node.client(0).await, node.client(0).await];
+        for client in &mut earlier {
+            client.send(13, &wide).await;
+        }
         node.runtime().sleep(SECOND).await;
-        assert!(free_bytes() < pool_bytes - (1 << 20));
 
-        let (waited, [frames, work, _]) = poll(&node, id, 12_000, 1).await;
-        assert!(waited >= 30 * SECOND && waited < 31 * SECOND, "{waited:?}");
-        assert!(frames > 1 << 20 && work == 0);
-
-        let mut announced = node.client(0).await;
-        announced.send_raw(vec![(95u32 << 20).to_be_bytes().to_vec().into()]).await;
-        node.runtime().sleep(SECOND).await;
         let (waited, _) = poll(&node, id, 12_000, 1).await;
-        announced.close();
-        node.runtime().sleep(SECOND).await;
         assert!(waited < SECOND, "{waited:?}");
         let (waited, _) = poll(&node, id, 400, 1).await;
         assert!(waited >= 60 * SECOND, "{waited:?}");
 
-        first.read_frame().await.unwrap();
+        earlier[0].read_frame().await.unwrap();
         let (waited, _) = poll(&node, id, 12_000, 1).await;
         assert!(waited >= 60 * SECOND, "{waited:?}");
+    });
+}
+
+/// Together, these polls would take 150 MB. The node's pool for fetches has 32 MiB, and each
+/// connection has 0.5 MiB of its own.
+#[test]
+fn many_large_polls_take_turns_in_bounded_memory() {
+    const POLLS: usize = 25;
+
+    check_on_cores(1, &[], |node, _| async move {
+        let id = node.create_topic("t", &[]).await;
+        let mut wide = request("t", id, vec![partition(3, 0); 8_000]);
+        wide.max_wait_ms = 10_000;
+        let mut clients = Vec::new();
+        for _ in 0..POLLS {
+            clients.push(node.client(0).await);
+        }
+
+        let before = held_bytes();
+        for client in &clients {
+            client.flood(13, &wide, 1);
+        }
+        for _ in 0..100 {
+            node.runtime().sleep(SECOND / 100).await;
+            let mebibytes = (held_bytes() - before) >> 20;
+            assert!(mebibytes < 45, "{mebibytes} MiB");
+        }
+
+        for client in &mut clients {
+            client.read_frame().await.unwrap();
+        }
     });
 }
 
