@@ -117,7 +117,10 @@ fn one_of_two_voters_that_leaves_waits_for_a_replacement_that_restarts() {
     set_state(&mut image, 1, NodeState::Leaving);
 
     check(&mut image, &outage(&[2], &[]), &[0, 1]);
-    check(&mut image, &outage(&[2], &[2]), &[0]);
+
+    let mut observed = outage(&[2], &[2]);
+    observed.needed_voters.insert(NodeId(1));
+    check(&mut image, &observed, &[0]);
 }
 
 #[test]

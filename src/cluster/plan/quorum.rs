@@ -38,7 +38,7 @@ pub(super) fn choose_voters(
     let is_in_sync = |node| observed.is_in_sync(GroupId::METADATA, node);
     let chosen = best_quorum(image, &candidates, &is_in_sync);
 
-    // A cluster of two keeps its number of voters, so the last but one waits for its replacement.
+    // A cluster of two keeps its number of voters, so a leaving voter waits for its replacement.
     let may_return = |member: &RaftMember| {
         stays(member) && !may_vote(member) && !observed.lost.contains(&member.node)
     };

@@ -59,7 +59,13 @@ pub(in super::super) async fn run(mut call: KafkaCall) -> Reply {
 /// Handles Fetch: updates the session, waits for records, and builds the response.
 async fn handle(call: &KafkaCall, frame: FrameMemory) -> Result<Reply, MalformedRequest> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
-    let wait_limit = WaitLimit::reserve(frame, count_listed(&request), call.session.pools()).await;
+    let listed_count = count_listed(&request);
+    // No cluster has more, and the memory of a running fetch grows with them.
+    if listed_count as u64 > corelog_cluster::PARTITIONS_MAX {
+        let error_code = ErrorCode::INVALID_REQUEST;
+        return Ok(call.reply(&FetchResponse { error_code, ..Default::default() }));
+    }
+    let wait_limit = WaitLimit::reserve(frame, listed_count, call.session.pools()).await;
 
     let context = &call.context;
     let rt = context.broker.runtime();

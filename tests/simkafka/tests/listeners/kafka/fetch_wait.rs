@@ -145,6 +145,17 @@ fn many_large_polls_take_turns_in_bounded_memory() {
     });
 }
 
+#[test]
+fn a_poll_of_more_partitions_than_a_cluster_can_have_is_refused() {
+    check(|node| async move {
+        let id = node.create_topic("t", &[]).await;
+        let poll = request("t", id, vec![partition(3, 0); 500_001]);
+        let body = node.client(0).await.call(13, &poll).await;
+        let response = FetchResponse::decode(13, &body).unwrap();
+        assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST);
+    });
+}
+
 /// More came at once than a poll may read that waits on its own memory.
 #[test]
 fn who_wakes_reads_as_much_as_is_there() {
