@@ -9,6 +9,10 @@ use crate::api::{FetchPart, FetchedPartition, RecordLocation};
 use crate::step::watch::{CarriedRecords, WatchNotice};
 use crate::{Error, Result};
 
+/// The most responses that repeat a partition's offsets from one read. A change of its leader or
+/// its high watermark is reported that much later.
+const REPEATS_MAX: u8 = 15;
+
 /// A consumer's position in one partition, and all that its core knows of the records from there.
 pub(super) struct Cursor {
     pub(super) group: GroupId,
@@ -42,6 +46,8 @@ struct LastRead {
     first_batch_bytes: u64,
     /// The reply. It has its batches only until they are sent or released.
     outcome: Result<FetchedPartition>,
+    /// The number of responses that have reported this read.
+    response_count: u8,
 }
 
 /// The consumer's side of a watch.
@@ -219,6 +225,43 @@ impl Cursor {
         self.watch.reported_bytes = 0;
     }
 
+    /// Reuses the last read instead of one with this grant, and returns whether that is possible.
+    ///
+    /// That holds if the partition has batches for which the response has no space. Another read
+    /// would only update its offsets. The consumer knows already that it is behind.
+    pub(super) fn repeat_last_read(&mut self, grant: Grant) -> bool {
+        let has_no_space = grant == Grant { bytes: 0, min_one_batch: false };
+        if !has_no_space || !self.has_more() || self.is_provisional() {
+            return false;
+        }
+        let position = self.part.offset;
+        let Some(last_read) = self.last_read.as_mut().filter(|read| {
+            read.offsets.end == position && (1..=REPEATS_MAX).contains(&read.response_count)
+        }) else {
+            return false;
+        };
+
+        last_read.offsets.start = position;
+        last_read.bytes = 0;
+        last_read.first_batch_bytes = 0;
+        self.grant = Some(grant);
+        true
+    }
+
+    /// Whether the response that is being built only repeats what an earlier one has reported.
+    pub(super) fn is_repeated(&self) -> bool {
+        let is_reported = self.last_read.as_ref().is_some_and(|read| read.response_count > 0);
+        is_reported && self.grant.is_some()
+    }
+
+    /// Counts the response that is being built among those that report the last read.
+    pub(super) fn count_response(&mut self) {
+        self.grant = None;
+        if let Some(last_read) = &mut self.last_read {
+            last_read.response_count = last_read.response_count.saturating_add(1);
+        }
+    }
+
     /// Records that the requested read also arms a watch. Its notices may overtake the reply.
     pub(super) fn begin_watch(&mut self, generation: u64, threshold_bytes: u64) {
         self.watch =
@@ -240,7 +283,13 @@ impl Cursor {
             }
         }
 
-        self.last_read = Some(LastRead { offsets: from..end, bytes, first_batch_bytes, outcome });
+        self.last_read = Some(LastRead {
+            offsets: from..end,
+            bytes,
+            first_batch_bytes,
+            outcome,
+            response_count: 0,
+        });
 
         // A watch reports only what follows the end of the partition.
         if self.ends_wait() {
@@ -291,7 +340,7 @@ impl Cursor {
 
     /// Returns the partition's part of the response, and gives up its batches.
     pub(super) fn take_outcome(&mut self) -> Result<FetchedPartition> {
-        self.grant = None;
+        self.count_response();
         let last_read = self.last_read.as_mut().ok_or(Error::Stopping)?;
         let fetched = last_read.outcome.as_mut().map_err(|error| error.clone())?;
 

@@ -10,14 +10,19 @@ use crate::api::{FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes};
 use crate::step::watch::{WatchLimits, WatchNotice};
 use crate::{Error, Result};
 
+/// The number of partitions with something to read from which a fetch repeats earlier reads. With
+/// fewer, reading all of them costs little beside a full response.
+const REPEATING_PARTITIONS_MIN: usize = 64;
+
 /// The cursors of one consumer's partitions.
 ///
 /// A cursor is *active* unless it is at an end that its watch has reported no change to. A fetch
 /// visits only the active cursors, so its cost doesn't grow with the others.
 ///
 /// To skip a partition, the request's offset, leader epoch, isolation level and choice of replicas
-/// must match the end that was last seen. Every fetch reads a partition that has an error or
-/// records left over, is read below its local start, or has a leader that isn't ready.
+/// must match the end that was last seen. Every fetch reads a partition that has an error, is
+/// read below its local start, or has a leader that isn't ready. It also reads one with records
+/// left over, unless it is wide and has no space for them.
 ///
 /// Only an incremental Fetch with topic ids, as from Java's client, avoids visiting the other
 /// partitions on its own core. A Fetch without a session, with topic names or a rack, or after an
@@ -50,6 +55,8 @@ pub(crate) struct CursorSet {
     /// Whether the last change was reported while no fetch waited. The records of the next notice
     /// would then probably be dropped too.
     was_busy_at_last_notice: bool,
+    /// Whether the current fetch may [repeat reads](Cursor::repeat_last_read).
+    may_repeat_reads: bool,
 }
 
 /// What a waiting fetch may take from the notices that carry records.
@@ -252,6 +259,11 @@ impl CursorSet {
         self.activate_all(Cursor::outdate_watch);
     }
 
+    /// Sets whether a wide fetch may report partitions for which it has no space without a read.
+    pub(crate) fn allow_repeated_reads(&mut self, is_allowed: bool) {
+        self.may_repeat_reads = is_allowed;
+    }
+
     /// Lets notices complete a fetch for `bytes_min` bytes with their records, until
     /// [`CursorSet::end_wait`].
     pub(crate) fn begin_wait(&mut self, bytes_min: u64) {
@@ -364,9 +376,13 @@ impl CursorSet {
             due.iter().map(|index| self.entry(*index).cursor.demand()).collect();
         grant_round(&mut demands, limits, round);
 
+        let may_repeat = self.may_repeat_reads && due.len() >= REPEATING_PARTITIONS_MIN;
         let mut reads = SmallList::new();
         for (index, demand) in due.iter().zip(&demands) {
-            if let Some(grant) = demand.grant {
+            let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
+            if let Some(grant) = demand.grant
+                && !(may_repeat && cursor.repeat_last_read(grant))
+            {
                 reads.push(self.begin_read(*index, grant, watch_bytes));
             }
         }
@@ -457,9 +473,17 @@ impl CursorSet {
             .collect()
     }
 
-    /// Returns the outcomes of the active cursors.
+    /// Returns the outcomes of the active cursors, except those that repeat their last one.
     pub(crate) fn take_changed(&mut self) -> (Vec<FetchPart>, Outcomes<FetchedPartition>) {
-        let mut active: SmallList<usize> = SmallList::from_slice(&self.active);
+        let mut active: SmallList<usize> = SmallList::new();
+        for index in &self.active {
+            let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
+            if cursor.is_repeated() {
+                cursor.count_response();
+            } else {
+                active.push(*index);
+            }
+        }
         active.sort_unstable_by_key(|index| self.entry(*index).rank);
 
         let mut parts = Vec::with_capacity(active.len());

@@ -105,6 +105,33 @@ fn only_a_read_that_has_found_the_end_lets_the_next_fetch_skip() {
 }
 
 #[test]
+fn a_wide_fetch_rarely_reads_the_partitions_for_which_it_has_no_space() {
+    // The first partition is expected to fill each response. Returns the numbers of reads and of
+    // reported partitions.
+    let fetch = |set: &mut CursorSet| {
+        let reads = plan(set, Isolation::Uncommitted, 1);
+        for read in &reads {
+            let behind =
+                FetchedPartition { has_more: true, backlog_bytes: 8 << 20, ..Default::default() };
+            set.finish_read(read.cursor, Ok(behind));
+        }
+        (reads.len(), set.take_changed().0.len())
+    };
+
+    for (count, is_allowed, repeats) in [(100, true, true), (100, false, false), (10, true, false)]
+    {
+        let mut set = CursorSet::default();
+        set.assign((0..count).map(part).map(Ok));
+        set.allow_repeated_reads(is_allowed);
+
+        for response in 0..40 {
+            let expected = if repeats && response % 16 != 0 { 1 } else { count as usize };
+            assert_eq!(fetch(&mut set), (expected, expected), "response {response} of {count}");
+        }
+    }
+}
+
+#[test]
 fn a_notice_that_overtakes_its_reply_counts_and_a_dropped_read_is_repeated() {
     let mut set = CursorSet::default();
     set.assign((0..3).map(part).map(Ok));
