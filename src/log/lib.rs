@@ -63,7 +63,7 @@ pub use repair::kept_logs::{KeptLog, has_unconfirmed_logs};
 pub use repair::log_end::{LogEnd, RECOVERY_TERM_MIN};
 pub use repair::placed::CorruptBatch;
 pub use repair::segment_copy::{SegmentCopy, SegmentFile};
-pub use scheduler::{Urgency, WorkKind, WorkSample};
+pub use scheduler::{DiskLimit, Urgency, WorkKind, WorkSample};
 pub use segment::cache_growth::CacheGrowth;
 pub use settle::retention::{DatedSegment, LocalRetention, RetentionTimes, TieredRetention};
 pub use state::disk_status::DiskFill;

@@ -251,6 +251,8 @@ pub struct CoreStats {
     /// The number of groups on this core.
     pub groups: u64,
     pub frames_written: u64,
+    /// The data of all entries that have reached the journal, whole or as a reference.
+    pub entry_bytes: u64,
     pub journal_bytes_written: u64,
     /// The bytes written to segments after they went through the journal.
     pub settled_bytes_written: u64,
@@ -278,6 +280,8 @@ pub struct CoreStats {
     pub disk_reads: u64,
     pub compaction: CompactionStats,
     pub scrub: ScrubStats,
+    /// What the node knows about the limit of its disk.
+    pub disk_limit: crate::DiskLimit,
     /// A write or flush has failed, and the log accepts no more appends.
     pub fenced: bool,
     /// New records are refused for lack of space.

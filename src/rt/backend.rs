@@ -8,6 +8,7 @@
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
@@ -148,6 +149,10 @@ pub trait FileBackend: Clone + 'static {
     fn sync_data(&self) -> impl Future<Output = io::Result<()>> + 'static;
     fn sync_all(&self) -> impl Future<Output = io::Result<()>> + 'static;
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static;
+    /// Allocates blocks for later writes, and keeps the length. Doing nothing is always right.
+    fn preallocate(&self, _range: Range<u64>) -> impl Future<Output = io::Result<()>> + 'static {
+        std::future::ready(Ok(()))
+    }
 }
 
 /// An implementation of [`Listener`](crate::Listener): a listening TCP socket.

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, IoSlice};
 use std::mem::{MaybeUninit, zeroed};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -258,6 +259,15 @@ pub(crate) fn unshare_blocks(file: &File) -> io::Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Allocates blocks for a range of a file, without changing the file's length.
+pub(crate) fn preallocate(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
+    let start = libc::off_t::try_from(range.start).map_err(io::Error::other)?;
+    let bytes = libc::off_t::try_from(range.end - range.start).map_err(io::Error::other)?;
+    let mode = libc::FALLOC_FL_KEEP_SIZE;
+    // SAFETY: the descriptor is open; takes no pointers.
+    check_errno(unsafe { libc::fallocate(file.as_raw_fd(), mode, start, bytes) }).map(drop)
 }
 
 /// Returns the length of an open file.

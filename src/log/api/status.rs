@@ -78,8 +78,15 @@ impl Log {
     pub fn exchange_load(&self, users: DiskUsers) -> DiskLoad {
         let now = self.rt.now();
         let load = self.with(|state| state.exchange_load(users, now));
+        self.with(|state| state.exchange_limit(self.rt.busy_time(), now));
         self.update_scheduler(now);
         load
+    }
+
+    /// Sets whether this core writes batches once, until the next [`Log::exchange_load`]. This is
+    /// for tests that change the way to the disk more often than a real disk does.
+    pub fn set_writes_once(&self, writes_once: bool) {
+        self.with(|state| state.limit_observer.limit.writes_once = writes_once);
     }
 
     /// Records that a producer appends. The first append after a quiet time starts the pacing of

@@ -12,6 +12,7 @@
 //! | `job` | the handles through which tasks wait for those decisions |
 //! | `transfer` | reads and writes in pieces |
 //! | `flush_cost` | the measured cost of a flush |
+//! | `disk_limit` | whether the disk's bytes are short, so that batches bypass the journal |
 //! | `thin_frames` | fewer flushes for a disk that is short of operations |
 //!
 //! The scheduler never delays bulk writes, or work that another task waits for.
@@ -19,6 +20,7 @@
 mod atomics;
 mod budget;
 mod deletion_limits;
+mod disk_limit;
 mod flush_cost;
 mod job;
 mod pacer;
@@ -30,6 +32,8 @@ mod work;
 
 pub(crate) use budget::DiskBudget;
 pub(crate) use deletion_limits::DirDeletionLimits;
+pub use disk_limit::DiskLimit;
+pub(crate) use disk_limit::{LimitDetector, QueueClock, WriteSample};
 pub(crate) use job::{DiskJob, DiskScheduler};
 pub(crate) use pacer::{LAG_STEP, PacingDemand};
 pub(crate) use thin_frames::THIN_FRAME_BYTES;

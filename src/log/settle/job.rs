@@ -252,8 +252,7 @@ impl SettleJob {
         let log = &self.log;
         let block_bytes = file.map_or(block_bytes, |file| file.alignment().max(block_bytes));
         let mut position = round_down(cycle.map.file_bytes, u64::from(block_bytes));
-        let file_bytes = cycle.new_file_bytes(block_bytes);
-        let file_end = cycle.map.file_bytes + file_bytes;
+        let file_end = cycle.map.file_bytes + cycle.new_file_bytes(block_bytes);
 
         let id = cycle.map.id();
         log.with(|state| state.cache.blocks.evict_from(id, cycle.map.settled_bytes));
@@ -288,11 +287,13 @@ impl SettleJob {
             // Neither the padding nor the head is cached. The head was not verified.
             buf.set_len(bytes);
             let written = WrittenBuffer { buf, position, uncached_bytes: head.len() };
-            log.with(|state| state.finish_write_buffer(id, written));
+            log.with(|state| {
+                state.finish_write_buffer(id, written);
+                state.stats.settled_bytes_written += to_u64(bytes - head.len());
+            });
             position += to_u64(bytes);
         }
 
-        log.with(|state| state.stats.settled_bytes_written += file_bytes);
         data.finish(cycle);
         Ok(())
     }

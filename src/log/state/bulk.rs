@@ -92,6 +92,8 @@ pub(crate) struct RunCursor {
     pub tail: Vec<u8>,
     /// CRC32C of the current chunk, from its start up to `position`.
     pub chunk_crc: u32,
+    /// The position up to which the segment's blocks are known to be preallocated.
+    pub preallocated_end: u64,
 }
 
 /// The location of one entry of a run, and the checksums of the blocks that end in it.
@@ -261,6 +263,7 @@ impl GroupState {
             position: map.settled_bytes,
             tail: map.tail.to_vec(),
             chunk_crc: crc32c_append(map.partial_chunk_crc(), &map.tail),
+            preallocated_end: 0,
         })
     }
 

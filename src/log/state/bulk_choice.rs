@@ -10,9 +10,12 @@ use super::group::GroupState;
 use crate::codec::to_u64;
 use crate::options::{BulkOptions, Durability};
 
-/// The ratio of a large batch to the smallest batch that may start a run. A smaller one is hardly
-/// longer than its reference.
+/// The ratio of a large batch to the shortest run that saves bytes. Each run also puts half a block
+/// into the journal, and changes its file's inode.
 const MEDIUM_BATCH_DIVISOR: u64 = 6;
+/// The ratio of a large batch to the smallest one that counts towards a run while the disk's bytes
+/// are short. A smaller one is hardly longer than its reference.
+const SMALL_BATCH_DIVISOR: u64 = 96;
 /// The backlog of one group, in large batches, from which runs pay off. Shorter runs cost more than
 /// they save.
 const PIPELINE_BATCHES: u64 = 3;
@@ -55,12 +58,19 @@ pub(super) struct PendingWrites<'a> {
     pub(super) flush_cost_bytes: u64,
     /// Producers write to some core of this node.
     pub(super) has_producers: bool,
+    /// The disk's bytes are short, so even a short run is better than a second write.
+    pub(super) writes_once: bool,
 }
 
 impl BulkOptions {
-    /// Returns the size of the smallest batch that may start a run.
-    pub(super) fn batch_bytes_min(&self) -> u64 {
+    /// Returns the size of the shortest run that saves bytes.
+    fn run_bytes_min(&self) -> u64 {
         self.entry_bytes_min / MEDIUM_BATCH_DIVISOR
+    }
+
+    /// Returns the size of the smallest batch that may start a run.
+    pub(super) fn batch_bytes_min(&self, writes_once: bool) -> u64 {
+        if writes_once { self.entry_bytes_min / SMALL_BATCH_DIVISOR } else { self.run_bytes_min() }
     }
 }
 
@@ -103,7 +113,8 @@ impl GroupState {
         let is_pipelined = 2 * ahead_bytes >= bytes
             && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
         let is_busy = pending_bytes / BUSY_BATCHES >= large_bytes;
-        let is_queue_deep = is_pipelined || (bytes >= large_bytes && is_busy);
+        let saves_bytes = pending.writes_once && ahead_bytes + bytes >= options.run_bytes_min();
+        let is_queue_deep = is_pipelined || (bytes >= large_bytes && is_busy) || saves_bytes;
 
         // An append without a deep queue shortens the streak by its bytes, and doesn't reset it.
         let streak_bytes = if is_queue_deep {
@@ -124,7 +135,8 @@ impl GroupState {
         if !is_queue_deep {
             return false;
         }
-        !pending.has_producers || self.is_worth_a_first_run(first, streak_bytes)
+        !pending.has_producers
+            || self.is_worth_a_first_run(first, streak_bytes, pending.writes_once)
     }
 
     /// Returns whether a stream has lasted long enough to justify a run that includes the journaled
@@ -132,15 +144,17 @@ impl GroupState {
     ///
     /// That write is not paced. After a short stall of the disk all partitions look pipelined, and
     /// their runs would cause a longer stall.
-    fn is_worth_a_first_run(&self, first: LogIndex, streak_bytes: u64) -> bool {
+    fn is_worth_a_first_run(&self, first: LogIndex, streak_bytes: u64, writes_once: bool) -> bool {
         if self.is_in_bulk() || streak_bytes == STREAK_BYTES_MAX {
             return true;
         }
 
         // The run must also write the unsettled entries that only the journal has. They may have
-        // twice the bytes of the streak, plus the bytes that a run costs anyway.
+        // a multiple of the streak's bytes, plus the bytes that a run costs anyway. A disk that is
+        // short of bytes waits less, because it writes the streak twice.
+        let streak_factor = if writes_once { 4 } else { 2 };
         let unsettled = self.tail_index(self.settled.index.next())..self.tail_index(first);
-        let bytes_max = RUN_CPU_COST_BYTES + 2 * streak_bytes;
+        let bytes_max = RUN_CPU_COST_BYTES + streak_factor * streak_bytes;
         let mut journaled_bytes = 0;
         for tail in self.tail.range(unsettled).rev() {
             if tail.location.is_some() {

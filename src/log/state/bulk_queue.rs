@@ -15,6 +15,7 @@ use super::bulk_choice::{MeanQueueDepth, PendingWrites};
 use super::bulk_rate::BulkRate;
 use super::group::UNFRAMED;
 use super::log_state::LogState;
+use super::short_runs::MeanRunWait;
 use crate::codec::to_u64;
 use crate::is_out_of_space;
 use crate::journal::queues::JournalItem;
@@ -35,6 +36,9 @@ pub(crate) struct BulkQueue {
     rate: BulkRate,
     /// The mean of the core's bytes that wait for the disk.
     queue_depth: MeanQueueDepth,
+    pub(super) mean_wait: MeanRunWait,
+    /// The start of the latest round of runs.
+    pub(super) last_round: Monotonic,
     /// The groups that wait for a writer. A group whose turn is no longer `Waiting` is
     /// skipped.
     waiting: VecDeque<GroupId>,
@@ -83,12 +87,13 @@ impl LogState {
         // A run is not paced, and includes its group's unsettled batches. A repair that alternated
         // between journal and runs would make producers wait for megabytes, so the size alone
         // decides.
-        let is_by_size = self.has_repair_and_producers();
+        let writes_once = self.limit_observer.limit.writes_once;
+        let is_by_size = self.has_repair_and_producers() && !writes_once;
         let has_producers = self.has_producers();
         let bytes_min = if is_by_size {
             self.options.bulk.entry_bytes_min
         } else {
-            self.options.bulk.batch_bytes_min()
+            self.options.bulk.batch_bytes_min(writes_once)
         };
 
         let Some((group, group_state)) = self.groups.by_slot_mut(slot) else {
@@ -109,6 +114,7 @@ impl LogState {
             bytes: unwritten.bytes + queued * bytes,
             flush_cost_bytes: self.shared_disk.budget.flush_cost.bytes(),
             has_producers,
+            writes_once,
         };
 
         // Entries that follow withheld ones wait for that run anyway.
@@ -119,7 +125,7 @@ impl LogState {
 
         let (now, wall) = clock();
         let is_stream = self.bulk.rate.add(bytes, now, &self.options.bulk);
-        if !is_stream {
+        if !is_stream && !writes_once {
             return follows_withheld;
         }
 
@@ -161,7 +167,7 @@ impl LogState {
             due,
             is_segment_free,
             now,
-            self.options.bulk.batch_bytes_min(),
+            self.options.bulk.batch_bytes_min(self.limit_observer.limit.writes_once),
         );
         if eligibility != RunEligibility::Eligible {
             return false;
@@ -225,7 +231,7 @@ impl LogState {
     }
 
     /// Returns the next run of a group whose turn it is. After its first run, the group yields to
-    /// those that wait for a writer.
+    /// those that wait for a writer, or waits for the next round.
     pub(crate) fn next_run(
         &self,
         group: GroupId,
@@ -234,7 +240,8 @@ impl LogState {
     ) -> Option<BulkRun> {
         let is_crowded =
             self.bulk.has_waiting() && self.bulk.writing.len() >= self.bulk_writers_max();
-        let must_yield = is_crowded && progress != TurnProgress::Starting;
+        let has_rounds = self.round_interval().is_some();
+        let must_yield = (is_crowded || has_rounds) && progress != TurnProgress::Starting;
         if must_yield || self.disk.is_stopping() {
             return None;
         }

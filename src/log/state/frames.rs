@@ -196,6 +196,9 @@ impl LogState {
             }
         }
 
+        if tail.sequence == UNFRAMED {
+            self.stats.entry_bytes += to_u64(data.len());
+        }
         tail.sequence = builder.sequence();
         if carried {
             self.stats.carried_bytes += to_u64(bytes);

@@ -3,21 +3,26 @@
 //! All cores share the disk, so a repair on one core delays the producers of another. Each core
 //! publishes its latest interval in one atomic number. The broker decides how to react.
 
-use std::sync::Arc;
+use std::mem::replace;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use corelog_base::Monotonic;
 
 use super::log_state::LogState;
 use crate::codec::to_u64;
-use crate::scheduler::{DiskBudget, PacingDemand};
+use crate::scheduler::{
+    DiskBudget, DiskLimit, LimitDetector, PacingDemand, QueueClock, WriteSample,
+};
 
 /// The appends per second to a node from which its producers are *steady*. Fewer are a *trickle*.
 const STEADY_APPENDS_PER_SECOND: u16 = 8;
 /// The time per second in which producers wait for flushes, from which even few of them are steady.
 /// They may be few only because they wait.
 const STEADY_WAIT_PER_SECOND: Duration = Duration::from_millis(500);
+/// The busy share of an interval from which a core's slow writes say nothing about the disk.
+const BUSY_SHARE_MAX: f64 = 0.9;
 
 /// The kinds of work that use the disk during an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -90,13 +95,30 @@ pub(crate) struct LoadExchange {
     core_index: usize,
     /// The load of all cores at the last exchange.
     node_load: DiskLoad,
+    /// The decision of all cores about the disk's limit. A core locks it once per interval.
+    detector: Arc<Mutex<LimitDetector>>,
+}
+
+/// One core's measurements of whether the disk limits it, and what the node has concluded.
+#[derive(Default)]
+pub(crate) struct LimitObserver {
+    pub queue_clock: QueueClock,
+    /// What the node knew at the last exchange.
+    pub limit: DiskLimit,
+    /// The time of the last exchange, and the core's totals then.
+    exchanged_at: Option<Monotonic>,
+    busy_time: Duration,
+    stored_bytes: u64,
+    written_bytes: u64,
 }
 
 impl LoadExchange {
     /// Creates the shared loads, and returns one handle per core.
     pub(crate) fn for_cores(cores: usize) -> Vec<Self> {
         let per_core: Arc<[AtomicU64]> = (0..cores).map(|_| AtomicU64::new(0)).collect();
+        let detector = Arc::default();
         let loads = (0..cores).map(|core_index| Self {
+            detector: Arc::clone(&detector),
             per_core: Arc::clone(&per_core),
             core_index,
             node_load: DiskLoad::default(),
@@ -163,6 +185,38 @@ impl LogState {
     pub(crate) fn exchange_load(&mut self, users: DiskUsers, now: Monotonic) -> DiskLoad {
         let flush_p90 = self.recent_flushes.take_p90(self.flushes.running_since, now);
         self.shared_disk.loads.exchange(DiskLoad { users, flush_p90 })
+    }
+
+    /// Reports this core's writes in the interval that ends now, and learns whether the disk's
+    /// bytes are short. `busy_time` is the core's total since its start.
+    pub(crate) fn exchange_limit(&mut self, busy_time: Duration, now: Monotonic) {
+        let stats = &self.stats;
+        let segment_bytes = stats.settled_bytes_written + stats.bulk_bytes_written;
+        let stored_bytes = stats.entry_bytes.midpoint(segment_bytes);
+        let written_bytes = stats.journal_bytes_written + segment_bytes;
+
+        // A repair finds its rate by the flush times, which would spoil a trial.
+        let may_begin_runs = !self.has_repair_and_producers();
+        let rate_min =
+            if may_begin_runs { self.options.bulk.bytes_per_second_min } else { u64::MAX };
+
+        let observer = &mut self.limit_observer;
+        if let Some(began) = self.flushes.running_since {
+            observer.queue_clock.count_wait(began, now);
+        }
+        let queued = observer.queue_clock.take();
+        let elapsed = now.since(observer.exchanged_at.replace(now).unwrap_or(now));
+        let busy = busy_time.saturating_sub(replace(&mut observer.busy_time, busy_time));
+        let sample = WriteSample {
+            elapsed,
+            queued: if busy > elapsed.mul_f64(BUSY_SHARE_MAX) { Duration::ZERO } else { queued },
+            stored_bytes: stored_bytes - replace(&mut observer.stored_bytes, stored_bytes),
+            written_bytes: written_bytes - replace(&mut observer.written_bytes, written_bytes),
+        };
+
+        let loads = &self.shared_disk.loads;
+        let mut detector = loads.detector.lock().unwrap_or_else(PoisonError::into_inner);
+        observer.limit = detector.report(loads.core_index, sample, rate_min, now);
     }
 }
 

@@ -14,6 +14,7 @@ use super::disk_status::{DiskStatus, SharedDiskState};
 use super::flush_times::{FlushTimes, RecentFlushes};
 use super::group::{GroupState, entry_memory_bytes};
 use super::holds::HeldGroup;
+use super::load::LimitObserver;
 use super::settle_queue::SettleQueue;
 use crate::journal::state::Journal;
 use crate::scheduler::DirDeletionLimits;
@@ -59,6 +60,7 @@ pub(crate) struct LogState {
     /// The groups on whose files a task is working, each with the tasks that wait for it.
     pub(super) held_groups: IdMap<GroupId, HeldGroup>,
     pub bulk: BulkQueue,
+    pub limit_observer: LimitObserver,
     pub cache: SegmentCache,
     pub compaction: CompactionQueue,
     pub dir_deletions: DirDeletionLimits,
@@ -88,6 +90,7 @@ impl LogState {
             memory: EntryMemory::default(),
             disk: DiskStatus::default(),
             shared_disk,
+            limit_observer: LimitObserver::default(),
             events: Vec::new(),
             advanced_commits: None,
             dir_deletions: DirDeletionLimits::new(options.segment_files_max),

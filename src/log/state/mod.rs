@@ -32,6 +32,7 @@ pub(crate) mod repair_state;
 mod reports;
 mod segments;
 mod settle_queue;
+mod short_runs;
 mod size_estimate;
 pub(crate) mod snapshot;
 mod write_buffers;

@@ -162,6 +162,7 @@ impl LogState {
             block_cache_bytes: self.cache.blocks.bytes(),
             block_cache_bytes_max: self.cache.blocks.bytes_max(),
             journal_files: to_u32(self.journal.file_count()),
+            disk_limit: self.limit_observer.limit,
             disk_full: self.disk.is_full(),
             lacks_headroom: self.lacks_headroom(),
             disk_bytes: self.disk.space.map_or(0, |space| space.total_bytes),

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use corelog_base::GroupId;
+use corelog_base::{GroupId, Monotonic};
 use corelog_rt::{AlignedBuf, File, Notify, Shared};
 
 use crate::Log;
@@ -32,6 +32,7 @@ type WriteCompletion = (io::Result<()>, AlignedBuf);
 struct RunInFlight {
     run: BulkRun,
     placements: Vec<EntryPlacement>,
+    began: Monotonic,
     /// The result of the write, once it has completed.
     completion: Shared<Option<WriteCompletion>>,
 }
@@ -39,6 +40,10 @@ struct RunInFlight {
 /// Starts a writer task for each group whose turn has come, until the log closes or is fenced.
 pub(crate) async fn dispatch_bulk_writers(log: Log) {
     while !log.with(|state| state.disk.is_stopping()) {
+        if let Some(round) = log.with(|state| state.plan_round(&log.rt)) {
+            log.rt.sleep_until(round).await;
+        }
+
         let now = log.rt.now();
         while let Some((group, notify)) = log.with(|state| state.begin_bulk_turn(now)) {
             log.spawn(run_bulk_writer(log.clone(), group, notify));
@@ -53,7 +58,13 @@ pub(crate) async fn dispatch_bulk_writers(log: Log) {
 /// Writes one group's runs for the length of its turn, and then passes the turn on.
 async fn run_bulk_writer(log: Log, group: GroupId, notify: Notify) {
     match open_segment(&log, group).await {
-        Ok((id, file)) => write_runs(&log, id, file, &notify).await,
+        Ok((id, file)) => {
+            if let Some(range) = log.with(|state| state.take_preallocation(group)) {
+                // The writes succeed without it, or report the error themselves.
+                drop(file.preallocate(range).await);
+            }
+            write_runs(&log, id, file, &notify).await;
+        }
         Err(error) => fail_run(&log, group, &error),
     }
 
@@ -146,7 +157,7 @@ fn start_run(
         notify.notify();
     });
 
-    Some(RunInFlight { run, placements, completion })
+    Some(RunInFlight { run, placements, began: log.rt.turn_time(), completion })
 }
 
 /// Applies the result of a run's write, and caches or recycles its buffer.
@@ -166,6 +177,7 @@ fn finish_run(
     let now = log.rt.now();
     log.with(|state| {
         cache_run(state, id, &pending.run, buf);
+        state.record_run_time(pending.began, now);
 
         let journaled = pending.run.journaled_bytes.min(bytes);
         state.stats.settled_bytes_written += journaled;

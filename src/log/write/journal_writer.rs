@@ -218,11 +218,13 @@ async fn write_and_measure(
 
     let ended = log.rt.now();
     log.with(|state| {
-        let budget = state.disk_budget();
         if result.is_ok() && frame.attachments.needs_flush {
-            budget.flush_cost.record_flush(ended.since(began), ended);
+            state.disk_budget().flush_cost.record_flush(ended.since(began), ended);
+            state.limit_observer.queue_clock.record_flush(ended.since(began));
         }
+        state.limit_observer.queue_clock.count_wait(began, ended);
         if is_thin {
+            let budget = state.disk_budget();
             budget.frame_spacing.end_frame(began, budget.flush_cost.time(), ended);
         }
     });

@@ -126,6 +126,7 @@ mod tests {
             position: 0,
             tail: Vec::new(),
             chunk_crc: crc32c(&[]),
+            preallocated_end: 0,
         };
 
         for sizes in runs {

@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
@@ -241,5 +242,10 @@ impl<R: Reactor> FileBackend for DirectFile<R> {
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = self.descriptor().as_fd().try_clone_to_owned();
         self.0.core.blocking_thread().run(move || std::fs::File::from(file?).set_len(bytes))
+    }
+
+    fn preallocate(&self, range: Range<u64>) -> impl Future<Output = io::Result<()>> + 'static {
+        let file = self.descriptor().as_fd().try_clone_to_owned();
+        self.0.core.blocking_thread().run(move || sys::preallocate(file?.as_fd(), range))
     }
 }

@@ -3,7 +3,8 @@
 use std::fs;
 use std::future::Future;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -241,5 +242,10 @@ impl FileBackend for GlommioFile {
     fn set_len(&self, bytes: u64) -> impl Future<Output = io::Result<()>> + 'static {
         let file = Arc::clone(&self.std_file);
         self.core.run_blocking(move || file.set_len(bytes))
+    }
+
+    fn preallocate(&self, range: Range<u64>) -> impl Future<Output = io::Result<()>> + 'static {
+        let file = Arc::clone(&self.std_file);
+        self.core.run_blocking(move || crate::sys::preallocate(file.as_fd(), range))
     }
 }

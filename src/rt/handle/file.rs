@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 
 use super::dispatch::{Backend, BackendFuture, inline_on_ring};
@@ -104,6 +105,12 @@ impl File {
         self.as_dyn().set_len(bytes)
     }
 
+    /// Allocates blocks for later writes to `range`, which then change less of the file system's
+    /// metadata. The length and the content stay. A truncation frees the unused blocks.
+    pub fn preallocate(&self, range: Range<u64>) -> impl Future<Output = io::Result<()>> + 'static {
+        self.as_dyn().preallocate(range)
+    }
+
     /// Returns the backend as a trait object.
     fn as_dyn(&self) -> &dyn DynFile {
         match &self.0 {
@@ -133,6 +140,7 @@ trait DynFile {
     fn sync_all(&self) -> Boxed<io::Result<()>>;
     #[track_caller]
     fn set_len(&self, bytes: u64) -> Boxed<io::Result<()>>;
+    fn preallocate(&self, range: Range<u64>) -> Boxed<io::Result<()>>;
 }
 
 impl<B: FileBackend> DynFile for B {
@@ -170,5 +178,9 @@ impl<B: FileBackend> DynFile for B {
 
     fn set_len(&self, bytes: u64) -> Boxed<io::Result<()>> {
         Box::pin(FileBackend::set_len(self, bytes))
+    }
+
+    fn preallocate(&self, range: Range<u64>) -> Boxed<io::Result<()>> {
+        Box::pin(FileBackend::preallocate(self, range))
     }
 }

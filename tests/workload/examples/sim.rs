@@ -14,9 +14,10 @@ use corelog_workload::{cluster, compact, log, run_seeds};
 static ALLOCATOR: corelog_fuzz::CountingAllocator = corelog_fuzz::CountingAllocator;
 
 /// The workloads that run under faults, with a checker for what the clients observed.
-const CHECKED_WORKLOADS: [&str; 15] = [
+const CHECKED_WORKLOADS: [&str; 16] = [
     "log",
     "moved",
+    "ways",
     "compact",
     "one",
     "three",
@@ -164,9 +165,11 @@ fn run_seed(name: &str, seed: u64, add_counts: &dyn Fn(SeedCounts)) -> String {
 
     match name {
         _ if MEASURED_WORKLOADS.contains(&name) => measure(name, seed),
-        "log" | "moved" => {
+        "log" | "moved" | "ways" => {
             let options = log::LogRunOptions {
                 changes_alignment: name == "moved",
+                changes_ways: name == "ways",
+                has_bit_rot: name == "ways" && seed.is_multiple_of(4),
                 ..log::LogRunOptions::default()
             };
             let report = log::run(seed, &options);

@@ -49,6 +49,9 @@ pub struct LogRunOptions {
     pub has_bit_rot: bool,
     /// Whether the disk's I/O alignment is drawn again at each start.
     pub changes_alignment: bool,
+    /// Whether each core often changes between the journal and writing once, on a disk that is
+    /// mostly slow enough for rounds of runs.
+    pub changes_ways: bool,
     /// A call site whose disk operation fails once, and the number of the call that fails.
     pub failing_operation: Option<(DiskCallSite, u64)>,
 }
@@ -132,6 +135,7 @@ fn run_with_call_sites(
         model: Shared::new(LogModel::default()),
         has_bit_rot: run_options.has_bit_rot,
         changes_alignment: run_options.changes_alignment,
+        changes_ways: run_options.changes_ways,
         report: LogReport::default(),
         random,
     };
@@ -146,6 +150,14 @@ fn run_with_call_sites(
     (report, sites)
 }
 
+/// Makes a log change between the journal and writing once, at random times.
+async fn change_ways(rt: Runtime, log: Log, mut random: Random) {
+    loop {
+        log.set_writes_once(random.chance(700));
+        rt.sleep(Duration::from_micros(random.below(60_000))).await;
+    }
+}
+
 /// One run of the workload: the host of the logs, and the model that outlasts its crashes.
 struct LogRun {
     /// The runtime that controls the run, on a host that never crashes.
@@ -157,6 +169,8 @@ struct LogRun {
     has_bit_rot: bool,
     /// Whether the disk's I/O alignment is drawn again at each start.
     changes_alignment: bool,
+    /// Whether each core often changes between the journal and writing once.
+    changes_ways: bool,
     report: LogReport,
     random: Random,
 }
@@ -195,7 +209,8 @@ impl LogRun {
     /// reads, writes or flushes.
     fn draw_disk_faults(&mut self) {
         let random = &mut self.random;
-        let slowness = if random.chance(100) { 1 + random.below(50) as u32 } else { 1 };
+        let slow_per_mille = if self.changes_ways { 600 } else { 100 };
+        let slowness = if random.chance(slow_per_mille) { 1 + random.below(50) as u32 } else { 1 };
         let has_errors = random.chance(100);
         let errors_ppm = [100, 1000, 20_000][random.below(3) as usize];
         let operation = random.below(3);
@@ -353,7 +368,11 @@ impl LogRun {
         }
 
         let rt = self.host.runtime(CoreId(0));
-        let boot_config = random_boot_config(&mut self.random);
+        let mut boot_config = random_boot_config(&mut self.random);
+        if self.changes_ways {
+            // Few batches count as large, so the way decides about most of them.
+            boot_config.options.bulk.entry_bytes_min = 256 << (2 * self.random.below(4));
+        }
         let booting = boot(rt.clone(), core_count, boot_config, self.model.clone());
         let booted = run_on_core(&rt, booting);
 
@@ -392,6 +411,10 @@ impl LogRun {
             let commit_seed = self.random.next_u64();
             let writer_seed = self.random.next_u64();
             let rt = writer.rt.clone();
+            if self.changes_ways {
+                let random = Random::new(self.random.next_u64());
+                rt.spawn(change_ways(rt.clone(), writer.log.clone(), random));
+            }
             rt.spawn(writer.clone().handle_events(Random::new(commit_seed)));
             rt.spawn(writer.run(Random::new(writer_seed)));
         }

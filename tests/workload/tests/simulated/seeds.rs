@@ -111,6 +111,22 @@ fn a_log_on_changing_disks_keeps_its_promise() {
     assert_eq!(failures, []);
 }
 
+/// The logs change between the journal and writing once. A quarter of the seeds flip bits too.
+#[test]
+fn a_log_that_changes_its_way_to_the_disk_keeps_its_promise() {
+    let reports = check("ways", |seed| {
+        let has_bit_rot = seed.is_multiple_of(4);
+        log::run(
+            seed,
+            &log::LogRunOptions { changes_ways: true, has_bit_rot, ..Default::default() },
+        )
+    });
+
+    let bulk: BulkCounts = reports.iter().map(|(_, r)| r.bulk).sum();
+    println!("{bulk:?}");
+    assert!(bulk.catch_ups.min(bulk.truncations) > SEEDS, "{bulk:?}");
+}
+
 /// Fewer: the naive side of the comparison takes its time.
 const COMPACTED_SEEDS: u64 = 20;
 

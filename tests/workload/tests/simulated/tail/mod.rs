@@ -8,6 +8,7 @@
 //! 1 and 16 cores, three nodes, a step in the load, a disk that slows down, and a write that hangs.
 
 mod background;
+mod disk_limit;
 mod node;
 mod shares;
 mod thin_frames;

@@ -104,17 +104,32 @@ impl Node {
             node.logs.push(log);
         }
 
-        for partition in 0..=PARTITIONS {
-            let index = PartitionIndex(partition as i32);
-            let log = node.log(partition);
-            let created = log.create_group(group(partition), TOPIC, index, GroupConfig::default());
-            created.unwrap();
-        }
+        node.add_partitions(PARTITIONS + 1);
 
         // Until the first journal files have their zeros.
         node.rt.sleep(Duration::from_secs(2)).await;
         node.set_producers(true);
         node
+    }
+
+    /// Creates those of the first `count` partitions that don't exist.
+    pub(super) fn add_partitions(&self, count: u64) {
+        for partition in (0..count).filter(|at| self.log(*at).last_position(group(*at)).is_none()) {
+            let index = PartitionIndex(partition as i32);
+            let log = self.log(partition);
+            let created = log.create_group(group(partition), TOPIC, index, GroupConfig::default());
+            created.unwrap();
+        }
+    }
+
+    /// Returns whether a batch of `bytes` finds memory.
+    pub(super) fn admits(&self, partition: u64, bytes: usize) -> bool {
+        self.log(partition).admit(group(partition), bytes as u64).is_ok()
+    }
+
+    /// Returns the number of batches that are not durable yet.
+    pub(super) fn in_flight_count(&self) -> usize {
+        self.producer.with(|producer| producer.in_flight.values().map(VecDeque::len).sum())
     }
 
     pub(super) fn log(&self, partition: u64) -> &Log {
