@@ -7,8 +7,8 @@ use corelog_base::{CoreId, NodeId};
 use corelog_broker::sample::{ClusterSample, CoreSample};
 use corelog_log::{WorkKind, WorkSample};
 use corelog_metrics::{
-    BackgroundWorkMetrics, CoreMetrics, DiskSpaceMetrics, IntervalMetrics, LatencyRecorder,
-    LimitedClient, MirrorMetrics,
+    BackgroundWorkMetrics, CoreMetrics, DiskSpaceMetrics, DiskWriteTotals, IntervalMetrics,
+    LatencyRecorder, LimitedClient, MirrorMetrics,
 };
 
 use super::clients::ClientAggregator;
@@ -168,7 +168,8 @@ impl MetricsCollector {
         Some(metrics)
     }
 
-    /// Returns metrics in which only disk space, flush times and background work are set.
+    /// Returns metrics in which only the disk's space, writes, flush times and background work are
+    /// set.
     fn disk_metrics(&self) -> IntervalMetrics {
         let mut longest_running = None;
         let mut flushes = LatencyRecorder::default();
@@ -191,6 +192,11 @@ impl MetricsCollector {
             disk: disk.unwrap_or_default(),
             flushes: flushes.to_histogram(),
             flush_running_seconds: longest_running.unwrap_or_default().as_secs_f64(),
+            disk_writes: DiskWriteTotals {
+                entry_bytes: self.cores.iter().map(|core| core.log.entry_bytes).sum(),
+                journal_bytes: self.cores.iter().map(|core| core.log.journal_bytes_written).sum(),
+                is_saturated: self.cores.iter().any(|core| core.log.disk_limit.is_saturated),
+            },
             background: WorkKind::ALL.map(|kind| self.background_metrics(kind)).into(),
             ..IntervalMetrics::default()
         }

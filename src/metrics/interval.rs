@@ -43,6 +43,7 @@ pub struct IntervalMetrics {
     pub flushes: LatencyHistogram,
     /// The age of the oldest flush that is still in progress.
     pub flush_running_seconds: f64,
+    pub disk_writes: DiskWriteTotals,
     pub background: Vec<BackgroundWorkMetrics>,
     /// The named topics, largest first, followed by the row [`OTHER_ROW_NAME`].
     pub topics: Vec<TopicMetrics>,
@@ -70,6 +71,17 @@ pub struct IntervalMetrics {
     pub findings: Vec<SampledFinding>,
     /// The node's active hints. [`crate::NodeMonitor`] fills them in.
     pub hints: Vec<Hint>,
+}
+
+/// What the logs of all cores have written since the node's start, and whether the disk limits
+/// them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct DiskWriteTotals {
+    /// The data of all entries. Each of them goes into a segment once.
+    pub entry_bytes: u64,
+    pub journal_bytes: u64,
+    /// Writes have queued at the disk for seconds.
+    pub is_saturated: bool,
 }
 
 /// The state of the cluster as this node sees it. It needs no request to another node, so it is

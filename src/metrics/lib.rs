@@ -35,8 +35,9 @@ pub use diagnosis::{
 };
 pub use interval::{
     ApiMetrics, ClientMetrics, ClientTraffic, ClusterMetrics, CoreMetrics, DegradedPartitionCounts,
-    GROUP_NAME_BYTES_MAX, HOT_PARTITIONS_MAX, IntervalMetrics, NAMED_ROWS_MAX, NamedCount,
-    OTHER_ROW_NAME, PartitionMetrics, PeerMetrics, RequestPhase, TopicCoreShare, TopicMetrics,
+    DiskWriteTotals, GROUP_NAME_BYTES_MAX, HOT_PARTITIONS_MAX, IntervalMetrics, NAMED_ROWS_MAX,
+    NamedCount, OTHER_ROW_NAME, PartitionMetrics, PeerMetrics, RequestPhase, TopicCoreShare,
+    TopicMetrics,
 };
 pub use lag::{has_left_topic, lag_records};
 pub use latencies::{LatencyHistogram, LatencyRecorder};

@@ -91,6 +91,29 @@ mod tests {
     }
 
     #[test]
+    fn a_disk_has_a_hint_only_if_it_stays_saturated() {
+        let messages = |is_saturated: fn(u64) -> bool| {
+            let mut monitor = NodeMonitor::new(3);
+            let changes = (0..60).flat_map(|second| {
+                let disk_writes = crate::DiskWriteTotals {
+                    entry_bytes: second * 50_000_000,
+                    journal_bytes: second * 5_000_000,
+                    is_saturated: is_saturated(second),
+                };
+                let metrics = IntervalMetrics { seconds: 1.0, disk_writes, ..Default::default() };
+                monitor.observe(second, metrics).2
+            });
+            Vec::from_iter(
+                changes.map(|(HintChange::Began(hint) | HintChange::Ended(hint))| hint.message),
+            )
+        };
+
+        let expected = "node 3: the disk is the limit; the node stores 50 MB/s of records, and writes 1.1 bytes per byte";
+        assert_eq!(messages(|_| true), [expected]);
+        assert_eq!(messages(|second| second % 20 < 7), [""; 0]);
+    }
+
+    #[test]
     fn bursts_and_a_constant_backlog_give_no_hint() {
         assert_eq!(hint_messages(|second| second % 200 * 50), [""; 0]);
         assert_eq!(hint_messages(|second| 5_000 + second / 60), [""; 0]);

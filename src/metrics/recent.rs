@@ -28,6 +28,13 @@ pub struct RecentMetrics {
     pub flush_mean_us: u64,
     /// The median flush latency while the disk was not slow (derived).
     pub usual_flush_us: Option<u64>,
+    /// The bytes for the journals and the segments per 100 bytes of entries. `None` if there were
+    /// hardly any entries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_percent: Option<u64>,
+    /// The rate at which this node stores entries, if its disk has been the limit all the time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_limit_bytes_per_second: Option<u64>,
     pub disk: DiskSpaceMetrics,
     pub topics: Vec<TopicLoad>,
     /// The consumer groups that this node coordinates.

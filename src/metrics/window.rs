@@ -17,6 +17,11 @@ use crate::{
 const INTERVALS_MAX: usize = 10;
 /// The number of intervals in which a quota must have delayed a client. Fewer are a burst.
 const THROTTLED_INTERVALS_MIN: usize = INTERVALS_MAX / 2;
+/// The number of intervals in which the disk must have been saturated to count as the limit.
+const SATURATED_INTERVALS_MIN: usize = 8;
+/// The bytes of entries below which the journal's padding would dominate the bytes written per
+/// byte.
+const ENTRY_BYTES_MIN: u64 = 1 << 20;
 /// The age from which a flush in progress counts as the flush latency, because it may never
 /// complete.
 const STALLED_FLUSH_SECONDS: f64 = 2.0;
@@ -44,6 +49,9 @@ impl MetricsWindow {
         self.0.push_back(Arc::clone(latest));
 
         let flushes = merge_histograms(self.0.iter().map(|interval| &interval.flushes));
+        let (first, last) = (self.0[0].disk_writes, latest.disk_writes);
+        let entry_bytes = last.entry_bytes - first.entry_bytes;
+        let journal_bytes = last.journal_bytes - first.journal_bytes;
         let p99_us = |phase| self.produce_latency(phase).p99_us;
         RecentMetrics {
             cores: latest.cores.iter().map(|c| self.core_utilization(c.core)).collect(),
@@ -67,6 +75,11 @@ impl MetricsWindow {
             flush: flush_latency(&flushes, latest.flush_running_seconds),
             flush_mean_us: to_micros(flushes.mean_seconds()),
             usual_flush_us: None,
+            written_percent: (entry_bytes >= ENTRY_BYTES_MIN)
+                .then(|| 100 + 100 * journal_bytes / entry_bytes),
+            disk_limit_bytes_per_second: self
+                .is_disk_saturated()
+                .then(|| self.growth_per_second(entry_bytes)),
             disk: latest.disk,
             topics: self.topic_loads(latest),
             groups,
@@ -83,6 +96,18 @@ impl MetricsWindow {
     /// Returns the interval that was added last. Panics if the window is empty.
     pub(crate) fn latest_mut(&mut self) -> &mut Arc<IntervalMetrics> {
         self.0.back_mut().expect("an interval was added")
+    }
+
+    /// Returns whether writes have queued at the disk in most intervals of a full window.
+    fn is_disk_saturated(&self) -> bool {
+        let saturated = self.0.iter().filter(|interval| interval.disk_writes.is_saturated);
+        saturated.count() >= SATURATED_INTERVALS_MIN
+    }
+
+    /// Converts the growth of a total since the end of the first interval to a rate per second.
+    fn growth_per_second(&self, bytes: u64) -> u64 {
+        let seconds = self.duration_seconds() - self.0[0].seconds;
+        (bytes as f64 / seconds.max(WINDOW_SECONDS_MIN)) as u64
     }
 
     /// Returns the time that the window covers, which is never 0.

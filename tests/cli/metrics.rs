@@ -121,7 +121,7 @@ fn alerts_dashboard_and_manual_use_only_metrics_that_exist() {
     let alerts = run("", &["generate", "alerts"], "");
     let dashboard = run("", &["generate", "grafana"], "");
     assert_eq!((alerts.0, dashboard.0), (0, 0));
-    assert_eq!(alerts.1.matches("- alert: ").count(), 19);
+    assert_eq!(alerts.1.matches("- alert: ").count(), 20);
     let panels = serde_json::from_str::<Value>(&dashboard.1).unwrap()["panels"].take();
     assert!(panels.as_array().unwrap().len() > 20);
 
@@ -142,7 +142,7 @@ fn each_alert_links_to_a_heading_of_the_manual() {
         .filter_map(|line| line.split_once("runbook_url: "))
         .map(|(_, link)| link.trim_matches('"'))
         .collect();
-    assert_eq!(links.len(), 19);
+    assert_eq!(links.len(), 20);
 
     for link in links {
         let (page, anchor) = link.split_once('#').unwrap();

@@ -234,6 +234,16 @@ pub(crate) const ALERTS: &[AlertSpec] = &[
         runbook_page: "tiered-storage.md#the-owner-of-a-prefix",
     },
     AlertSpec {
+        hint: HintSource::Rule(Hint::DISK_SATURATED, |input| Vec::from_iter(rules::detect_saturated_disk(input))),
+        tiles: &[("Saturated disks", "count(HINT)")],
+        name: "CorelogDiskSaturated",
+        expression: "max by (job, node) (HINT)",
+        pending_scrapes: 8,
+        severity: "warning",
+        summary: "The disk of node {{ $labels.node }} limits the rate of producers.",
+        runbook_page: "troubleshoot.md#a-disk-is-the-limit",
+    },
+    AlertSpec {
         hint: HintSource::Rule(Hint::GROWING_BACKLOG, |input| Vec::from_iter(rules::detect_growing_backlog(input))),
         tiles: &[("Growing backlogs", "count(HINT)")],
         name: "CorelogGrowingBacklog",

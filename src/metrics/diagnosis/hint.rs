@@ -59,6 +59,8 @@ impl Hint {
     pub const QUORUM_LOST: &str = "quorum_lost";
     pub const SLOW_DISK: &str = "slow_disk";
     pub const DISK_FILLING: &str = "disk_filling";
+    /// The kind of hint about a disk that limits the rate of producers.
+    pub const DISK_SATURATED: &str = "disk_saturated";
     /// The kind of hint about background disk work that falls behind.
     pub const GROWING_BACKLOG: &str = "growing_backlog";
     /// The kind of hint about a consumer that the disk keeps from catching up.

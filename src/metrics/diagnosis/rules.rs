@@ -72,6 +72,17 @@ pub(super) fn detect_slow_disk(input: RuleInput<'_>) -> Option<Hint> {
     Some(Hint { node: Some(node), ..Hint::new(Hint::SLOW_DISK, message) })
 }
 
+/// Returns a hint if the disk limits the rate at which the node stores records.
+pub(super) fn detect_saturated_disk(input: RuleInput<'_>) -> Option<Hint> {
+    let rate = format_bytes(input.metrics.disk_limit_bytes_per_second?);
+    let bytes_per_byte = input.metrics.written_percent? as f64 / 100.0;
+    let message = format!(
+        "node {}: the disk is the limit; the node stores {rate}/s of records, and writes {bytes_per_byte:.1} bytes per byte",
+        input.node
+    );
+    Some(Hint { node: Some(input.node), ..Hint::new(Hint::DISK_SATURATED, message) })
+}
+
 /// Returns a hint about the largest backlog of background work that keeps growing.
 pub(super) fn detect_growing_backlog(input: RuleInput<'_>) -> Option<Hint> {
     let backlog = input.backlogs.largest_growing()?;

@@ -138,6 +138,7 @@ function nodes(status) {
     ["out", measured((figures) => rate(figures.out_bytes_per_second))],
     ["produce, p99", measured(({ produce }) => (produce.count ? micros(produce.p99_us) : "–"))],
     ["flush, median", measured(({ flush }, isBlamed) => warnIf(isBlamed("slow_disk"), flush.count ? micros(flush.p50_us) : "–"))],
+    ["written per byte", measured(({ written_percent }, isBlamed) => warnIf(isBlamed("disk_saturated"), written_percent ? (written_percent / 100).toFixed(1) : "–"))],
     ["disk", measured(disk), "words"],
     ["busiest core", measured(core), "words"],
   ], status.nodes));

@@ -7,6 +7,7 @@ const LEADS = {
   node_down: "Node down.",
   disk_filling: "Disk filling up.",
   slow_disk: "Slow disk.",
+  disk_saturated: "Saturated disk.",
   growing_backlog: "Growing backlog.",
   slow_catch_up: "Slow catch-up.",
   hot_core: "Hot core.",
