@@ -12,7 +12,7 @@ BLOCK_BYTES = 16 << 20
 FILE_BLOCKS = 8
 SECTOR_BYTES = 512
 # Columns of a block device's `stat`, see the kernel's Documentation/block/stat.rst.
-SECTORS_WRITTEN, BUSY_MS = 6, 9
+WRITES, SECTORS_WRITTEN, BUSY_MS = 4, 6, 9
 LOOK_SECONDS = 0.2
 
 

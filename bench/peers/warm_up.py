@@ -20,6 +20,8 @@ from loads import (
 PARTITIONS = 24
 # Large batches go around the journal.
 THROUGH_THE_JOURNAL = batches(7, in_flight=32)
+# A longer load that saturates the disk would go around the journal too.
+BURST_SECONDS = 1
 # A producer and a consumer with one record in flight take other paths than a full pipeline does.
 TRICKLE = ["--rate", "max", "--mode", "both", "--in-flight", "1"]
 # A JVM has settled when so many runs in a row have lowered its CPU time by less than this share in all.
@@ -64,7 +66,9 @@ def use_journals(cluster: Cluster, options: Namespace) -> None:
     def write(topic: str) -> None:
         is_enough = has_written_enough(cluster, options)
         arguments = [*THROUGH_THE_JOURNAL, "--partitions", str(PARTITIONS), "--warmup", "0s"]
-        checked(Load(cluster, options, topic, arguments).until(lambda: is_enough() or are_used()))
+        while not (is_enough() or are_used()):
+            checked(Load(cluster, options, topic, arguments, BURST_SECONDS).result())
+            time.sleep(BURST_SECONDS / 2)
 
     while not are_used():
         with temporary_topic(cluster, PARTITIONS, len(nodes)) as topic:

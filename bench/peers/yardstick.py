@@ -22,6 +22,8 @@ import fio
 import floors
 import instructions
 import latency
+import limited_device
+import limited_disk
 import repairs
 import replicas
 import request_counts
@@ -51,7 +53,7 @@ THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
 # The length of a run without --seconds. The part `everyday` has five times as many loads as any other.
 SECONDS = 30
-EVERYDAY_SECONDS = 6
+SECONDS_OF_PART = {"everyday": 6, "limited": 120}
 SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
 
 
@@ -216,7 +218,7 @@ def counts(options: Namespace) -> Runs:
 PARTS = {
     "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
     "counts": counts, "cores": cores.spread, "everyday": everyday_with_java,
-    "suite": standard_suite.in_turns, "replicas": replicas.in_turns, "variants": variants.in_turns,
+    "suite": standard_suite.in_turns, "replicas": replicas.in_turns, "variants": variants.in_turns, "limited": limited_disk.in_turns,
 }
 
 
@@ -232,11 +234,17 @@ def parse() -> Namespace:
     )
     parser.add_argument("--old-records", type=int, default=1_500_000, help="that the part `everyday` replays")
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
-    parser.add_argument("--before", help="an older binary, which takes turns in the parts `one`, `three` and `everyday`")
+    parser.add_argument("--before", help="an older binary, which takes turns in the parts `one`, `three`, `everyday` and `limited`")
     parser.add_argument("--guided", help="the guided binary, which takes turns in the part `variants`")
     parser.add_argument("--rates", nargs="+", type=int, default=[10_000, 50_000, 100_000, 200_000], help="records/s of the part `suite`")
     parser.add_argument("--suite-loads", nargs="+", metavar="NAME", help="of the part `suite`, as for `bench suite --only`")
     parser.add_argument("--replica-rates", nargs="+", type=int, default=[5_000, 25_000], help="records/s of the part `replicas`")
+    file_systems, limits, limited_loads = list(limited_device.FORMAT_COMMANDS), list(limited_disk.LIMITS), list(limited_disk.LOADS)
+    parser.add_argument("--file-systems", nargs="+", choices=file_systems, default=file_systems, help="of the part `limited`")
+    parser.add_argument("--limits", nargs="+", choices=limits, default=limits, help="of the part `limited`")
+    parser.add_argument("--limited-loads", nargs="+", choices=limited_loads, default=limited_loads, help="partitions of the part `limited`")
+    parser.add_argument("--limited-nodes", type=int, choices=[1, NODES], default=1, help="of the part `limited`")
+    parser.add_argument("--closed-loop-only", action="store_true", help="the part `limited` without its runs at a fixed rate")
     parser.add_argument("--alone", action="store_true", help="without Apache Kafka and Redis")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of corelog's nodes")
     parser.add_argument("--cpus", type=int, choices=[1, 2], help="run brokers and clients on so many CPUs; for a host that throttles a busy guest")
@@ -263,7 +271,7 @@ def parse() -> Namespace:
 def run_part(part: str, options: Namespace) -> list[yardstick_report.Run]:
     """Measures a part, and prints and writes its tables."""
     if options.seconds is None:
-        options = options_with(options, seconds=EVERYDAY_SECONDS if part == "everyday" else SECONDS)
+        options = options_with(options, seconds=SECONDS_OF_PART.get(part, SECONDS))
     page = yardstick_report.page_of(options.page, part) if options.page else None
     device.wait_until_idle(options.build)
 

@@ -25,6 +25,8 @@ COLUMNS = {
     "instructions": "instructions per record", "allocations": "allocations per record",
     "request cpu": "CPU per request, µs", "segments": "TCP segments per request", "enters": "`io_uring_enter` per request",
     "switches": "context switches per request",
+    "disk share": "records, of the disk's rate", "device rate": "device, MB/s", "device writes": "device, writes/s",
+    "late rate": "records/s in the second half", "mean latency": "worst mean of 5 s then, ms", "longest latency": "longest latency then, ms",
     "background": "background work, MB/s", "late": "late requests, %", "delay p99": "the generator's delay, p99, ms", "steal": "steal, %",
     "messages": "messages between cores per record", "flushes": "flushes per record", "busiest": "busiest core, times the mean",
 }
