@@ -284,7 +284,7 @@ impl ServerConnection {
     /// Returns whether a request must still wait for its quota. A pooled frame has waited before it
     /// was read.
     pub(super) fn is_throttled(&self, frame: &RequestFrame) -> bool {
-        !frame.is_pooled && !self.quota_wait().remaining(&frame.bytes).is_zero()
+        !frame.memory.is_pooled && !self.quota_wait().remaining(&frame.bytes).is_zero()
     }
 
     /// Logs why reading has stopped, unless the client closed the connection normally.

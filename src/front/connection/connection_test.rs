@@ -137,7 +137,7 @@ impl EchoService {
             if kind == b'd' {
                 requests.with(|requests| requests.submitted.push(name.clone()));
             }
-            reply(&name, Some(frame.credit))
+            reply(&name, Some(frame.memory.credit))
         };
 
         Box::pin(async move {

@@ -70,8 +70,8 @@ pub(crate) use push_sender::PushSender;
 pub(crate) use request_timer::FrameLabels;
 pub use response_memory::ResponseMemory;
 pub(crate) use service::{
-    OutOfBandReply, RequestEffect, RequestFrame, RequestOrdering, RequestService, ResponseFrame,
-    ServiceSnapshot, Started,
+    FrameMemory, OutOfBandReply, RequestEffect, RequestFrame, RequestOrdering, RequestService,
+    ResponseFrame, ServiceSnapshot, Started,
 };
 pub use service::{Reply, Task};
 pub(crate) use session::ClientSession;

@@ -273,7 +273,7 @@ impl RequestPipeline {
 
             // A pooled frame had capacity before it was read. It starts now, or it would hold
             // shared memory for as long as the client doesn't read.
-            let is_pooled = state.queued.front().is_some_and(|frame| frame.is_pooled);
+            let is_pooled = state.queued.front().is_some_and(|frame| frame.memory.is_pooled);
             if !is_pooled && !state.has_send_capacity() {
                 state.is_blocked = true;
                 return None;

@@ -18,7 +18,7 @@ use super::options::{
 };
 use super::pipeline::RequestPipeline;
 use super::quota_wait::QuotaWait;
-use super::service::{RequestFrame, RequestOrdering};
+use super::service::{FrameMemory, RequestFrame, RequestOrdering};
 use super::session::ClientSession;
 use super::speed::{ClientSpeed, SpeedGauge};
 
@@ -99,7 +99,8 @@ impl<S: Stream> RequestReader<S> {
         self.pipeline.wait_for_node(self.pipeline.wait_for_send_capacity()).await;
 
         let frame = self.read_pooled_body(bytes, quota_wait).await?;
-        Ok(RequestFrame { is_pooled: true, was_throttled, ..frame })
+        let memory = FrameMemory { is_pooled: true, ..frame.memory };
+        Ok(RequestFrame { memory, was_throttled, ..frame })
     }
 
     /// Waits until its quotas allow a request of `bytes`, and returns whether it was throttled.
@@ -149,7 +150,7 @@ impl<S: Stream> RequestReader<S> {
         if let Some(admission) = admission
             && !is_append(&frame.bytes)
         {
-            frame.credit = frame.credit.linked_with(admission);
+            frame.memory.credit = frame.memory.credit.linked_with(admission);
         }
         Ok(frame)
     }
@@ -176,5 +177,6 @@ impl<S: Stream> RequestReader<S> {
 
 /// Joins the bytes of a frame with the memory that was reserved for them.
 fn request_frame(bytes: BytesMut, credit: Credit) -> RequestFrame {
-    RequestFrame { bytes, credit, is_pooled: false, was_throttled: false, timing: None }
+    let memory = FrameMemory { credit, is_pooled: false };
+    RequestFrame { bytes, memory, was_throttled: false, timing: None }
 }

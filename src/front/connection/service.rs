@@ -22,15 +22,28 @@ pub(crate) struct RequestFrame {
     /// The request. It includes the length prefix only if the protocol's [`Framing`] keeps that.
     pub(crate) bytes: BytesMut,
     /// The memory reservation for the frame.
-    pub(crate) credit: Credit,
-    /// Whether the memory is from the shared pool. Such a frame has passed its quota check before
-    /// its body was read.
-    pub(crate) is_pooled: bool,
+    pub(crate) memory: FrameMemory,
     /// Whether the quota delayed reading the frame, so that the client may have disconnected
     /// unnoticed.
     pub(crate) was_throttled: bool,
     /// The timestamps of a request that was chosen for timing.
     pub(crate) timing: Option<RequestTiming>,
+}
+
+/// The memory reservation for a request's frame.
+pub(crate) struct FrameMemory {
+    pub(crate) credit: Credit,
+    /// Whether the memory is from the core's pool, and not the connection's own. Such a frame has
+    /// passed its quota check before its body was read.
+    pub(crate) is_pooled: bool,
+}
+
+impl FrameMemory {
+    /// Moves the reservation out, for a request that may wait long for records.
+    pub(crate) fn take(&mut self, pools: &super::MemoryPools) -> Self {
+        let credit = std::mem::replace(&mut self.credit, pools.frames.memory.take_nothing());
+        Self { credit, is_pooled: self.is_pooled }
+    }
 }
 
 /// The rule for when a request may start, relative to the earlier requests of its connection.

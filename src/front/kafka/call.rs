@@ -13,11 +13,12 @@ use super::api::{ApiSpec, MemoryEstimate, effect_of};
 use super::context::KafkaContext;
 use super::quotas;
 use super::refused_batches::RefusedBatches;
+use crate::connection::FrameMemory;
 use crate::connection::{
     ApiId, ClientSession, Reply, RequestEffect, RequestFrame, ResponseFrame, ResponseMemory,
 };
 pub use crate::operation::ApiError;
-use crate::operation::{Authorizer, FrameMemory, RequestOrigin};
+use crate::operation::{Authorizer, RequestOrigin};
 
 /// The error for a request that can't be decoded. The connection is then closed, as in Kafka.
 #[derive(Debug)]
@@ -50,9 +51,7 @@ pub struct KafkaCall {
     /// The position in `frame` at which the body starts.
     body_position: usize,
     /// The memory reservation for `frame`.
-    frame_credit: Credit,
-    /// Whether that reservation is from the core's pool.
-    is_frame_pooled: bool,
+    pub(super) frame_memory: FrameMemory,
 }
 
 impl KafkaCall {
@@ -75,8 +74,7 @@ impl KafkaCall {
             timing: frame.timing,
             frame: frame.bytes,
             body_position: header.body_position,
-            frame_credit: frame.credit,
-            is_frame_pooled: frame.is_pooled,
+            frame_memory: frame.memory,
         }
     }
 
@@ -120,14 +118,7 @@ impl KafkaCall {
             refused_batches: self.refused_batches,
             correlation_id: self.correlation_id,
         };
-        (responder, body, self.frame_credit)
-    }
-
-    /// Takes the frame's reservation, for a request that may wait long for records.
-    pub(super) fn take_frame_memory(&mut self) -> FrameMemory {
-        let nothing = self.session.pools().frames.memory.take_nothing();
-        let credit = std::mem::replace(&mut self.frame_credit, nothing);
-        FrameMemory { credit, is_pooled: self.is_frame_pooled }
+        (responder, body, self.frame_memory.credit)
     }
 
     /// Frees the body and the frame's reservation, before a long wait that needs only the header.
@@ -136,12 +127,12 @@ impl KafkaCall {
         /// Only unknown tagged fields make a header longer, because a client id has up to 32 KiB.
         const HEADER_BYTES_MAX: usize = 33 << 10;
 
-        if self.is_frame_pooled
+        if self.frame_memory.is_pooled
             && let Some(header) = self.frame.get(..self.body_position)
             && header.len() <= HEADER_BYTES_MAX
         {
             self.frame = BytesMut::from(header);
-            self.frame_credit.shrink_to(0);
+            self.frame_memory.credit.shrink_to(0);
         }
     }
 

@@ -13,10 +13,11 @@ use super::context::NativeContext;
 use super::listener::request_limits;
 use super::required_acls;
 use crate::access::RequiredAcls;
+use crate::connection::FrameMemory;
 use crate::connection::{
     ClientSession, Reply, RequestEffect, RequestFrame, ResponseFrame, ResponseMemory,
 };
-use crate::operation::{Authorizer, FrameMemory, RequestOrigin};
+use crate::operation::{Authorizer, RequestOrigin};
 
 /// The error for a request that violates the native protocol. The connection is closed.
 #[derive(Debug)]
@@ -55,9 +56,7 @@ pub(super) struct NativeCall {
     /// The whole frame: header, archive and payload.
     frame: BytesMut,
     /// The memory reservation for the frame.
-    credit: Credit,
-    /// Whether that reservation is from the core's pool.
-    is_frame_pooled: bool,
+    pub(super) frame_memory: FrameMemory,
 }
 
 impl NativeCall {
@@ -79,8 +78,7 @@ impl NativeCall {
             header,
             timing: frame.timing,
             frame: frame.bytes,
-            credit: frame.credit,
-            is_frame_pooled: frame.is_pooled,
+            frame_memory: frame.memory,
         })
     }
 
@@ -122,13 +120,6 @@ impl NativeCall {
         }
     }
 
-    /// Takes the frame's reservation, for a request that may wait long for records.
-    pub(super) fn take_frame_memory(&mut self) -> FrameMemory {
-        let nothing = self.session.pools().frames.memory.take_nothing();
-        let credit = std::mem::replace(&mut self.credit, nothing);
-        FrameMemory { credit, is_pooled: self.is_frame_pooled }
-    }
-
     /// Splits the call into a handle for the reply, the payload, and the frame's memory
     /// reservation. The payload is not copied.
     pub(super) fn into_parts(self) -> (NativeResponder, BytesMut, Credit) {
@@ -137,7 +128,7 @@ impl NativeCall {
 
         let responder =
             NativeResponder { context: self.context, correlation: self.header.correlation };
-        (responder, payload, self.credit)
+        (responder, payload, self.frame_memory.credit)
     }
 
     /// Encodes a response without a payload, and counts its error code in the metrics.

@@ -47,4 +47,4 @@ pub(crate) use produce_errors::{FailedBatches, is_notable_error};
 pub(crate) use read::{FetchResults, FullFetch, count_delivered, fetch_under_acls};
 pub(crate) use throttle::{ConnectionThrottle, SubscriptionPacer};
 pub use time_slice::TimeSlice;
-pub(crate) use wait_limit::{FrameMemory, WaitLimit};
+pub(crate) use wait_limit::WaitLimit;

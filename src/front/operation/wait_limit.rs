@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use corelog_rt::Credit;
 
-use crate::connection::MemoryPools;
+use crate::connection::{FrameMemory, MemoryPools};
 
 /// The memory that a running fetch takes per listed partition: its entries in the decoded request,
 /// its cursor, its watch, and its outcome.
@@ -21,12 +21,8 @@ const SHORT_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Requests that wait for long leave this fraction of their pool to those that wait briefly.
 const SHORT_WAIT_POOL_DIVISOR: u64 = 4;
 
-/// The reservation for a request's frame.
-pub(crate) struct FrameMemory {
-    pub(crate) credit: Credit,
-    /// Whether the credit is from the core's pool, and not the connection's own.
-    pub(crate) is_pooled: bool,
-}
+/// The refusal of a request that lists more partitions than a cluster can have.
+pub(crate) struct TooManyPartitions;
 
 /// How long a request may wait for records, and the memory that it holds meanwhile.
 pub(crate) struct WaitLimit {
@@ -45,7 +41,12 @@ impl WaitLimit {
         frame: FrameMemory,
         partition_count: usize,
         pools: &MemoryPools,
-    ) -> Self {
+    ) -> Result<Self, TooManyPartitions> {
+        // The memory of a running fetch grows with them, and no pool covers so many.
+        if partition_count as u64 > corelog_cluster::PARTITIONS_MAX {
+            return Err(TooManyPartitions);
+        }
+
         let FrameMemory { credit: mut frame_credit, is_pooled } = frame;
         // A frame counts twice, because the fetch copies the names of its topics.
         let frame_bytes = if is_pooled { 2 * frame_credit.amount() } else { 0 };
@@ -64,6 +65,6 @@ impl WaitLimit {
             let credit = pool.take(bytes.min(pool.total() / SHORT_WAIT_POOL_DIVISOR)).await;
             (SHORT_WAIT_MAX, Some(credit))
         };
-        Self { wait_max, _frame_credit: frame_credit, _fetch_credit: fetch_credit }
+        Ok(Self { wait_max, _frame_credit: frame_credit, _fetch_credit: fetch_credit })
     }
 }

@@ -34,9 +34,10 @@ use super::super::fetch_sessions::{
 use super::lone_filler::{fetch_behind_filler, find_lone_filler};
 use super::nearest_replica::{ReplicaRedirect, find_redirects, keep_tiered_reads_at_leader};
 use super::produce_response::{leader_hint, leader_hint_from_error};
+use crate::connection::FrameMemory;
 use crate::connection::{KeptFetcher, Reply, SessionPosition};
 use crate::operation::{
-    AccessDenied, Authorizer, FetchResults, FrameMemory, FullFetch, WaitLimit, count_delivered,
+    AccessDenied, Authorizer, FetchResults, FullFetch, WaitLimit, count_delivered,
     fetch_under_acls, non_negative,
 };
 
@@ -51,7 +52,7 @@ const DEBUGGING_REPLICA_ID: i32 = -2;
 
 /// Runs a Fetch request. Unlike `handler!`, it takes no work memory, because it may wait for long.
 pub(in super::super) async fn run(mut call: KafkaCall) -> Reply {
-    let frame = call.take_frame_memory();
+    let frame = call.frame_memory.take(call.session.pools());
     let reply = handle(&call, frame).await;
     reply.unwrap_or_else(|malformed| call.refuse(&malformed))
 }
@@ -59,13 +60,11 @@ pub(in super::super) async fn run(mut call: KafkaCall) -> Reply {
 /// Handles Fetch: updates the session, waits for records, and builds the response.
 async fn handle(call: &KafkaCall, frame: FrameMemory) -> Result<Reply, MalformedRequest> {
     let request = kafka::FetchRequest::decode(call.version, call.body())?;
-    let listed_count = count_listed(&request);
-    // No cluster has more, and the memory of a running fetch grows with them.
-    if listed_count as u64 > corelog_cluster::PARTITIONS_MAX {
+    let pools = call.session.pools();
+    let Ok(wait_limit) = WaitLimit::reserve(frame, count_listed(&request), pools).await else {
         let error_code = ErrorCode::INVALID_REQUEST;
         return Ok(call.reply(&FetchResponse { error_code, ..Default::default() }));
-    }
-    let wait_limit = WaitLimit::reserve(frame, listed_count, call.session.pools()).await;
+    };
 
     let context = &call.context;
     let rt = context.broker.runtime();

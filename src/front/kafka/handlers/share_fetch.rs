@@ -194,15 +194,17 @@ impl AcquireBudget<'_> {
 
 /// Handles ShareFetch: updates the session, applies the acknowledgements, and acquires records.
 pub(in super::super) async fn handle(call: &mut KafkaCall) -> Result<Reply, MalformedRequest> {
-    let frame = call.take_frame_memory();
+    let frame = call.frame_memory.take(call.session.pools());
     let request = ShareFetchRequest::decode(call.version, call.body())?;
-    let listed_count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let wait_limit = WaitLimit::reserve(frame, listed_count, call.session.pools()).await;
-
     let error_response = |error_code: ErrorCode| ShareFetchResponse {
         error_code,
         error_message: error_code.name(),
         ..Default::default()
+    };
+
+    let listed_count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let Ok(wait_limit) = WaitLimit::reserve(frame, listed_count, call.session.pools()).await else {
+        return Ok(call.reply(&error_response(ErrorCode::INVALID_REQUEST)));
     };
 
     let (Some(group), Some(member)) = (request.group_id, request.member_id) else {

@@ -17,10 +17,9 @@ use corelog_rt::Credit;
 use corelog_wire::native::{META_BYTES_MAX, v1, v2};
 
 use super::super::call::{MalformedFrame, NativeCall};
+use crate::connection::FrameMemory;
 use crate::connection::{Reply, ResponseMemory};
-use crate::operation::{
-    FetchResults, FrameMemory, FullFetch, WaitLimit, broker_error_code, non_negative,
-};
+use crate::operation::{FetchResults, FullFetch, WaitLimit, broker_error_code, non_negative};
 
 /// The most partitions in a Fetch. Each takes 56 bytes of the response, plus some for aborted
 /// transactions.
@@ -28,7 +27,7 @@ const PARTS_MAX: usize = META_BYTES_MAX as usize / 64;
 
 /// Runs a Fetch request.
 pub(in super::super) async fn run(mut call: NativeCall) -> Reply {
-    let frame = call.take_frame_memory();
+    let frame = call.frame_memory.take(call.session.pools());
     let reply = handle(&call, frame).await;
     let reply = reply.unwrap_or_else(|malformed| call.refuse(&malformed));
 
@@ -45,6 +44,7 @@ async fn handle(call: &NativeCall, frame: FrameMemory) -> Result<Reply, Malforme
         return Err(MalformedFrame::TOO_MANY_PARTS);
     }
     let wait_limit = WaitLimit::reserve(frame, request.parts.len(), call.session.pools()).await;
+    let wait_limit = wait_limit.map_err(|_| MalformedFrame::TOO_MANY_PARTS)?;
 
     let full_fetch = FullFetch {
         parts: request.parts.iter().map(|p| Ok(decode_fetch_part(p))).collect(),
