@@ -9,9 +9,9 @@ use crate::api::{FetchPart, FetchedPartition, RecordLocation};
 use crate::step::watch::{CarriedRecords, WatchNotice};
 use crate::{Error, Result};
 
-/// The most responses that repeat a partition's offsets from one read. A change of its leader or
+/// The most responses that reuse one read for a partition's offsets. A change of its leader or
 /// its high watermark is reported that much later.
-const REPEATS_MAX: u8 = 15;
+const REUSES_MAX: u8 = 15;
 
 /// A consumer's position in one partition, and all that its core knows of the records from there.
 pub(super) struct Cursor {
@@ -229,14 +229,14 @@ impl Cursor {
     ///
     /// That holds if the partition has batches for which the response has no space. Another read
     /// would only update its offsets. The consumer knows already that it is behind.
-    pub(super) fn repeat_last_read(&mut self, grant: Grant) -> bool {
+    pub(super) fn reuse_last_read(&mut self, grant: Grant) -> bool {
         let has_no_space = grant == Grant { bytes: 0, min_one_batch: false };
         if !has_no_space || !self.has_more() || self.is_provisional() {
             return false;
         }
         let position = self.part.offset;
         let Some(last_read) = self.last_read.as_mut().filter(|read| {
-            read.offsets.end == position && (1..=REPEATS_MAX).contains(&read.response_count)
+            read.offsets.end == position && (1..=REUSES_MAX).contains(&read.response_count)
         }) else {
             return false;
         };
@@ -248,8 +248,8 @@ impl Cursor {
         true
     }
 
-    /// Whether the response that is being built only repeats what an earlier one has reported.
-    pub(super) fn is_repeated(&self) -> bool {
+    /// Whether the response that is being built reuses a read that an earlier one has reported.
+    pub(super) fn is_read_reused(&self) -> bool {
         let is_reported = self.last_read.as_ref().is_some_and(|read| read.response_count > 0);
         is_reported && self.grant.is_some()
     }

@@ -10,9 +10,9 @@ use crate::api::{FetchPart, FetchSource, FetchedPartition, Isolation, Outcomes};
 use crate::step::watch::{WatchLimits, WatchNotice};
 use crate::{Error, Result};
 
-/// The number of partitions with something to read from which a fetch repeats earlier reads. With
+/// The number of partitions with something to read from which a fetch reuses earlier reads. With
 /// fewer, reading all of them costs little beside a full response.
-const REPEATING_PARTITIONS_MIN: usize = 64;
+const REUSE_PARTITIONS_MIN: usize = 64;
 
 /// The cursors of one consumer's partitions.
 ///
@@ -55,8 +55,8 @@ pub(crate) struct CursorSet {
     /// Whether the last change was reported while no fetch waited. The records of the next notice
     /// would then probably be dropped too.
     was_busy_at_last_notice: bool,
-    /// Whether the current fetch may [repeat reads](Cursor::repeat_last_read).
-    may_repeat_reads: bool,
+    /// Whether the current fetch may [reuse reads](Cursor::reuse_last_read).
+    may_reuse_reads: bool,
 }
 
 /// What a waiting fetch may take from the notices that carry records.
@@ -260,8 +260,8 @@ impl CursorSet {
     }
 
     /// Sets whether a wide fetch may report partitions for which it has no space without a read.
-    pub(crate) fn allow_repeated_reads(&mut self, is_allowed: bool) {
-        self.may_repeat_reads = is_allowed;
+    pub(crate) fn allow_reused_reads(&mut self, is_allowed: bool) {
+        self.may_reuse_reads = is_allowed;
     }
 
     /// Lets notices complete a fetch for `bytes_min` bytes with their records, until
@@ -376,12 +376,12 @@ impl CursorSet {
             due.iter().map(|index| self.entry(*index).cursor.demand()).collect();
         grant_round(&mut demands, limits, round);
 
-        let may_repeat = self.may_repeat_reads && due.len() >= REPEATING_PARTITIONS_MIN;
+        let may_reuse = self.may_reuse_reads && due.len() >= REUSE_PARTITIONS_MIN;
         let mut reads = SmallList::new();
         for (index, demand) in due.iter().zip(&demands) {
             let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
             if let Some(grant) = demand.grant
-                && !(may_repeat && cursor.repeat_last_read(grant))
+                && !(may_reuse && cursor.reuse_last_read(grant))
             {
                 reads.push(self.begin_read(*index, grant, watch_bytes));
             }
@@ -473,12 +473,12 @@ impl CursorSet {
             .collect()
     }
 
-    /// Returns the outcomes of the active cursors, except those that repeat their last one.
+    /// Returns the outcomes of the active cursors, except those that reuse their last read.
     pub(crate) fn take_changed(&mut self) -> (Vec<FetchPart>, Outcomes<FetchedPartition>) {
         let mut active: SmallList<usize> = SmallList::new();
         for index in &self.active {
             let cursor = &mut entry_mut(&mut self.entries, *index).cursor;
-            if cursor.is_repeated() {
+            if cursor.is_read_reused() {
                 cursor.count_response();
             } else {
                 active.push(*index);

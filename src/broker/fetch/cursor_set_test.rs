@@ -118,14 +118,13 @@ fn a_wide_fetch_rarely_reads_the_partitions_for_which_it_has_no_space() {
         (reads.len(), set.take_changed().0.len())
     };
 
-    for (count, is_allowed, repeats) in [(100, true, true), (100, false, false), (10, true, false)]
-    {
+    for (count, is_allowed, reuses) in [(100, true, true), (100, false, false), (10, true, false)] {
         let mut set = CursorSet::default();
         set.assign((0..count).map(part).map(Ok));
-        set.allow_repeated_reads(is_allowed);
+        set.allow_reused_reads(is_allowed);
 
         for response in 0..40 {
-            let expected = if repeats && response % 16 != 0 { 1 } else { count as usize };
+            let expected = if reuses && response % 16 != 0 { 1 } else { count as usize };
             assert_eq!(fetch(&mut set), (expected, expected), "response {response} of {count}");
         }
     }

@@ -203,7 +203,7 @@ impl Fetcher {
             if is_immediate {
                 cursors.outdate_watches();
             }
-            cursors.allow_repeated_reads(!is_immediate);
+            cursors.allow_reused_reads(!is_immediate);
             cursors.begin_fetch(options.source, options.isolation);
             cursors.can_wait()
         });

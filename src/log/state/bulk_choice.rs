@@ -12,7 +12,7 @@ use crate::options::{BulkOptions, Durability};
 
 /// The ratio of a large batch to the shortest run that saves bytes. Each run also puts half a block
 /// into the journal, and changes its file's inode.
-const MEDIUM_BATCH_DIVISOR: u64 = 6;
+const SHORTEST_RUN_DIVISOR: u64 = 6;
 /// The ratio of a large batch to the smallest one that counts towards a run while the disk's bytes
 /// are short. A smaller one is hardly longer than its reference.
 const SMALL_BATCH_DIVISOR: u64 = 96;
@@ -65,7 +65,7 @@ pub(super) struct PendingWrites<'a> {
 impl BulkOptions {
     /// Returns the size of the shortest run that saves bytes.
     fn run_bytes_min(&self) -> u64 {
-        self.entry_bytes_min / MEDIUM_BATCH_DIVISOR
+        self.entry_bytes_min / SHORTEST_RUN_DIVISOR
     }
 
     /// Returns the size of the smallest batch that may start a run.
@@ -92,7 +92,7 @@ impl GroupState {
         // Sum up the group's earlier entries that the journal has not written yet. The scan runs
         // for each append, so it is bounded: even with the smallest batches that may start a run,
         // it covers twice the backlog from which runs pay off.
-        let smallest_batches_per_pipeline = MEDIUM_BATCH_DIVISOR * PIPELINE_BATCHES * flush_factor;
+        let smallest_batches_per_pipeline = SHORTEST_RUN_DIVISOR * PIPELINE_BATCHES * flush_factor;
         let earlier_count_max = 2 * smallest_batches_per_pipeline;
         let earlier_bytes: u64 = self
             .tail
@@ -114,10 +114,10 @@ impl GroupState {
             && ahead_bytes + bytes >= large_bytes.saturating_mul(PIPELINE_BATCHES);
         let is_busy = pending_bytes / BUSY_BATCHES >= large_bytes;
         let saves_bytes = pending.writes_once && ahead_bytes + bytes >= options.run_bytes_min();
-        let is_queue_deep = is_pipelined || (bytes >= large_bytes && is_busy) || saves_bytes;
+        let favours_run = is_pipelined || (bytes >= large_bytes && is_busy) || saves_bytes;
 
-        // An append without a deep queue shortens the streak by its bytes, and doesn't reset it.
-        let streak_bytes = if is_queue_deep {
+        // Any other append shortens the streak by its bytes, and doesn't reset it.
+        let streak_bytes = if favours_run {
             STREAK_BYTES_MAX.min(bulk.streak_bytes + bytes)
         } else {
             bulk.streak_bytes.saturating_sub(bytes)
@@ -132,7 +132,7 @@ impl GroupState {
             return true;
         }
 
-        if !is_queue_deep {
+        if !favours_run {
             return false;
         }
         !pending.has_producers
