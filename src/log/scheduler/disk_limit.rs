@@ -39,6 +39,8 @@ const WRITTEN_FACTOR_MIN: f64 = 0.8;
 /// The multiple of the journal's rate from which runs do no harm either. The load then fits the
 /// disk both ways.
 const HARMLESS_FACTOR_MIN: f64 = 0.85;
+/// The growth of a load after which a harmless trial says nothing about it.
+const NEW_LOAD_FACTOR: u64 = 2;
 /// The multiple of the journal's rate below which the journal has room for the load.
 const ROOM_FACTOR: f64 = 0.7;
 /// The deficit that ends a trial, in seconds of the journal's rate. Large writes complete in lumps,
@@ -130,8 +132,9 @@ pub(crate) struct LimitDetector {
     saturated_rates: Vec<WriteRates>,
     /// `None` while batches take the journal.
     runs: Option<RunPhase>,
-    /// The last trial has changed nothing, so the disk has slow flushes and no queue.
-    is_just_slow: bool,
+    /// The stored rate at which the last trial has changed nothing. Up to about this rate, the disk
+    /// has slow flushes and no queue.
+    unqueued_rate: Option<u64>,
     /// The earliest time of the next trial.
     retry_at: Monotonic,
     /// The delays that were used last, or zero if the next ones are the shortest.
@@ -175,7 +178,7 @@ impl LimitDetector {
             self.end_window(rate_min, now);
         }
         DiskLimit {
-            is_saturated: self.is_saturated() && !self.is_just_slow,
+            is_saturated: self.is_saturated() && self.unqueued_rate.is_none(),
             writes_once: self.runs.is_some(),
         }
     }
@@ -207,12 +210,25 @@ impl LimitDetector {
 
         if self.runs.is_some() {
             self.judge_runs(rates, has_queued, now);
-        } else if self.is_saturated() && now >= self.retry_at {
-            // The median, because the first window may still have had a volume's burst rate.
-            let mut by_rate = self.saturated_rates.clone();
-            by_rate.sort_unstable_by_key(|rates| rates.stored);
-            let journal_rates = by_rate[(by_rate.len() - 1) / 2];
-            self.runs = (journal_rates.stored >= rate_min).then(|| RunPhase {
+        } else if self.is_saturated() {
+            self.begin_trial_if_due(rate_min, now);
+        }
+    }
+
+    /// Begins to write runs to a saturated disk, unless a recent trial speaks against them.
+    fn begin_trial_if_due(&mut self, rate_min: u64, now: Monotonic) {
+        // The median, because the first window may still have had a volume's burst rate.
+        let mut by_rate = self.saturated_rates.clone();
+        by_rate.sort_unstable_by_key(|rates| rates.stored);
+        let journal_rates = by_rate[(by_rate.len() - 1) / 2];
+
+        let is_outgrown = |rate: &mut u64| journal_rates.stored >= *rate * NEW_LOAD_FACTOR;
+        if self.unqueued_rate.take_if(is_outgrown).is_some() {
+            self.retry_at = now;
+        }
+
+        if now >= self.retry_at && journal_rates.stored >= rate_min {
+            self.runs = Some(RunPhase {
                 journal_rates,
                 credit_seconds: TRIAL_CREDIT_SECONDS,
                 has_passed_trial: false,
@@ -244,7 +260,7 @@ impl LimitDetector {
         if runs.credit_seconds >= CREDIT_SECONDS_MAX {
             runs.credit_seconds = CREDIT_SECONDS_MAX;
             runs.has_passed_trial = true;
-            self.is_just_slow = false;
+            self.unqueued_rate = None;
             self.retry_delay = Duration::ZERO;
         }
         if is_saturated {
@@ -255,7 +271,8 @@ impl LimitDetector {
             if has_queued && !runs.has_passed_trial {
                 self.retry_delay = (2 * self.retry_delay).clamp(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
                 self.retry_at = now + self.retry_delay;
-                self.is_just_slow = stored_factor >= HARMLESS_FACTOR_MIN;
+                let is_harmless = stored_factor >= HARMLESS_FACTOR_MIN;
+                self.unqueued_rate = is_harmless.then_some(runs.journal_rates.stored);
             }
             self.probe_delay = Duration::ZERO;
         } else if now >= runs.probe_at {

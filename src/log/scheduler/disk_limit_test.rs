@@ -115,6 +115,15 @@ fn slow_flushes_alone_keep_the_journal_and_are_no_limit() {
 }
 
 #[test]
+fn a_load_that_outgrows_a_disk_with_slow_flushes_gets_a_trial_at_once() {
+    let mut node = Node { has_slow_flushes: true, ..Node::default() };
+    node.offer(20, 10, SHORT_OF_BYTES);
+
+    assert_eq!(node.offer(20, 100, SHORT_OF_BYTES), [1]);
+    assert_eq!(node.limit, DiskLimit { is_saturated: true, writes_once: true });
+}
+
+#[test]
 fn overlapping_writes_count_once_and_fast_ones_not_at_all() {
     let at = |ms: u64| Monotonic(ms * 1_000_000);
     let mut clock = QueueClock::default();
