@@ -12,7 +12,7 @@ use crate::view::View;
 
 /// The lag above which a voter is reported as lagging. A voter that had all committed records more
 /// recently could complete a quorum without a noticeable pause.
-const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
+pub(crate) const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the replication status of each Raft group that this core leads.
 pub(crate) fn leader_reports(view: &View<'_>) -> Vec<LeaderReport> {

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
 
 use corelog_base::{
     CollectTree, CoreId, EntryKind, GroupId, LogEntry, LogIndex, Monotonic, NodeId, RaftMember,
@@ -32,10 +31,6 @@ use crate::step::message::{ReplyTo, ShardReply};
 /// The number of metadata entries after which the image is written as one snapshot record. The
 /// entries before that record are then dropped.
 const SNAPSHOT_INTERVAL_ENTRIES: u64 = 20_000;
-/// How long the entries before a snapshot are kept for a lagging member. They may be corrupt, and
-/// then only the snapshot lets that member catch up. The snapshot is one record, so a longer wait
-/// would save little.
-const LAGGING_MEMBER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of changes that wait for their commit. A connection requests one change at a
 /// time, so only abandoned requests can reach this limit.
 const UNCOMMITTED_CHANGES_MAX: usize = 16_384;
@@ -489,7 +484,7 @@ impl Controller {
             replicated: consensus.log_start_max_for_all(GroupId::METADATA),
         };
 
-        let allowed = self.log_start_delay.allowed_start(bounds, now, LAGGING_MEMBER_WAIT_MAX);
+        let allowed = self.log_start_delay.allowed_start(bounds, now);
         if allowed != index {
             return None;
         }

@@ -48,7 +48,7 @@ pub use nemesis::Fault;
 pub use outage::{OutageKind, measure_outages};
 pub use permits::{
     CleanupKind, CompactionWaitEnd, DeletionHazard, check_deletion_permits,
-    compaction_without_a_replica,
+    compaction_beside_a_short_absence, compaction_without_a_replica,
 };
 pub use repair::{RepairLimit, RepairReport, measure_repair};
 pub use run::{ChangeCounts, ClusterReport, ClusterRunOptions, run};

@@ -194,6 +194,37 @@ pub fn compaction_without_a_replica(seed: u64, wait_end: CompactionWaitEnd) {
     });
 }
 
+/// Checks that a short `delete.retention.ms` doesn't let compaction pass a replica at once. That
+/// replica has just counted as in sync, and would need a snapshot.
+///
+/// # Panics
+/// If that does not hold.
+pub fn compaction_beside_a_short_absence(seed: u64) {
+    run_scenario(seed, 3, async move |cluster| {
+        let topic = ScenarioTopic::create_with_cleanup(cluster, CleanupKind::Compaction).await;
+        let leader = &cluster.nodes[0];
+        topic.alter_config(leader, ("delete.retention.ms", "0")).await;
+
+        let time_to_compact = async || {
+            cluster.rt.sleep(CLEANUP_WAIT).await;
+            let before = compacted_record_count(leader);
+            let began = cluster.rt.now();
+            while compacted_record_count(leader) == before {
+                assert!(cluster.rt.now().since(began) < CLEANUP_WAIT, "nothing is compacted");
+                topic.write_batch().await;
+                cluster.rt.sleep(Duration::from_millis(100)).await;
+            }
+            cluster.rt.now().since(began)
+        };
+
+        let with_all = time_to_compact().await;
+        assert!(cluster.nodes[2].stop(&cluster.rt).await);
+        let without_one = time_to_compact().await;
+        let wait = Duration::from_secs(5);
+        assert!(with_all < wait && wait <= without_one, "{with_all:?}, {without_one:?}");
+    });
+}
+
 /// Starts a cluster with two cores per node, and runs `scenario` on it.
 fn run_scenario(seed: u64, node_count: usize, scenario: impl AsyncFnOnce(&SimCluster) + 'static) {
     let sim = Sim::new(seed, corelog_sim::SimOptions::default());
@@ -310,6 +341,13 @@ impl<'a> ScenarioTopic<'a> {
     /// Writes `count` batches of one record, each into its own segment. All records have the same
     /// key.
     async fn write_batches(&self, count: u32) {
+        for _ in 0..count {
+            self.write_batch().await;
+            self.cluster.rt.sleep(WRITE_INTERVAL).await;
+        }
+    }
+
+    async fn write_batch(&self) {
         let key = self.key;
         let send = |broker: BrokerHandle| async move {
             let options = BatchOptions {
@@ -321,10 +359,7 @@ impl<'a> ScenarioTopic<'a> {
             produce_batch(broker, produce_part(key, batch), REQUEST_TIMEOUT).await
         };
 
-        for _ in 0..count {
-            self.call_until_ok(&self.cluster.nodes[0], send).await;
-            self.cluster.rt.sleep(WRITE_INTERVAL).await;
-        }
+        self.call_until_ok(&self.cluster.nodes[0], send).await;
     }
 
     /// Returns the log start offset and the number of records that compaction has removed.

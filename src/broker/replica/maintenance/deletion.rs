@@ -21,6 +21,7 @@ use corelog_base::{LogIndex, LogStartEntry, Offset, TimestampMs};
 use corelog_consensus::ConsensusInput;
 use corelog_log::RetentionTimes;
 
+use super::log_start_delay::LOG_START_WAIT;
 use crate::replica::clock::RetentionCheckTime;
 use crate::replica::tier::TierDeletion;
 use crate::replica::{Replica, ReplicaContext};
@@ -202,8 +203,8 @@ impl Replica {
     /// Returns the highest index to which compaction may move the start of the Raft log.
     ///
     /// Compacted entries can't be sent to a lagging replica, which then needs all segments instead.
-    /// So compaction waits for replicas as long as for consumers (`delete.retention.ms`), unless
-    /// disk space is low.
+    /// So compaction waits for replicas as long as for consumers (`delete.retention.ms`), and at
+    /// least as long as any log start, unless disk space is low.
     ///
     /// Space is low if less than a fifth of the file system is free. A restart begins the wait
     /// again.
@@ -211,7 +212,7 @@ impl Replica {
         let wait_max = if cx.env.is_disk_space_low() {
             Duration::ZERO
         } else {
-            self.assignment.settings.compaction.delete_retention
+            self.assignment.settings.compaction.delete_retention.max(LOG_START_WAIT)
         };
 
         let bounds = cx.log_start_bounds(self.assignment.group, LogIndex(u64::MAX));

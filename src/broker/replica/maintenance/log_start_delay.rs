@@ -4,6 +4,13 @@ use std::time::Duration;
 
 use corelog_base::{LogIndex, LogStart, Monotonic};
 
+use crate::health::local_groups::VOTER_LAG_MAX;
+
+/// How long any log start waits for a lagging replica. A replica that `may-stop` has just counted
+/// on must not need a snapshot a moment later, so this is well above the lag that it accepts.
+pub(super) const LOG_START_WAIT: Duration = Duration::from_secs(5);
+const _: () = assert!(LOG_START_WAIT.as_millis() > 2 * VOTER_LAG_MAX.as_millis());
+
 /// Delays the advance of the log start for lagging replicas, for a limited time.
 ///
 /// A replica that falls behind its leader's log start is rebuilt from a snapshot, which costs more
@@ -32,13 +39,8 @@ pub(crate) struct LogStartBounds {
 
 impl LogStartDelay {
     /// Returns the index at which the log may start now. A later desired start gets its own delay
-    /// of `wait_max`, in which an in-sync replica reaches it.
-    pub(crate) fn allowed_start(
-        &mut self,
-        bounds: LogStartBounds,
-        now: Monotonic,
-        wait_max: Duration,
-    ) -> LogIndex {
+    /// of [`LOG_START_WAIT`], in which an in-sync replica reaches it.
+    pub(crate) fn allowed_start(&mut self, bounds: LogStartBounds, now: Monotonic) -> LogIndex {
         let LogStartBounds { desired, replicated } = bounds;
         let pending = self.pending.take();
         if desired <= replicated {
@@ -48,7 +50,7 @@ impl LogStartDelay {
         // A delay ends once all replicas have reached its start. The next one begins then.
         let from_now = AwaitedIndex { index: desired, since: now };
         let awaited = pending.filter(|awaited| awaited.index > replicated).unwrap_or(from_now);
-        if now.since(awaited.since) < wait_max {
+        if now.since(awaited.since) < LOG_START_WAIT {
             self.pending = Some(awaited);
             return replicated;
         }
@@ -121,21 +123,16 @@ impl CompactionDelay {
 mod tests {
     use super::*;
 
-    /// Checks steps of (second, desired start, replicated start, allowed start), with a delay of 10
-    /// s.
-    fn check(steps: &[(u64, u64, u64, u64)]) {
+    /// Checks steps of (tenths of the wait, desired start, replicated start, allowed start).
+    fn check(steps: &[(u32, u64, u64, u64)]) {
         let mut delay = LogStartDelay::default();
-        for (second, desired, replicated, allowed) in steps.iter().copied() {
+        for (tenths, desired, replicated, allowed) in steps.iter().copied() {
             let desired = LogIndex(desired);
             let replicated = LogIndex(replicated);
-            let now = Monotonic::default() + Duration::from_secs(second);
+            let now = Monotonic::default() + LOG_START_WAIT * tenths / 10;
 
-            let actual = delay.allowed_start(
-                LogStartBounds { desired, replicated },
-                now,
-                Duration::from_secs(10),
-            );
-            assert_eq!(actual, LogIndex(allowed), "at {second} s");
+            let actual = delay.allowed_start(LogStartBounds { desired, replicated }, now);
+            assert_eq!(actual, LogIndex(allowed), "at {tenths} tenths");
         }
     }
 

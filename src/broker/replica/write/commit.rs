@@ -22,9 +22,6 @@ use crate::{Error, Result};
 /// How long a committed batch waits for an unresponsive replica that `min.insync.replicas` needs.
 /// Meanwhile its request occupies a slot in the channel between two cores.
 pub(super) const MIN_ISR_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long the files below a committed log start are kept for other replicas. An in-sync replica
-/// needs only milliseconds.
-const LOG_START_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The most DeleteRecords requests that may wait for one partition. They stay queued beyond their
 /// timeouts while the partition commits nothing.
@@ -336,7 +333,7 @@ impl Replica {
 
         let bounds = cx.log_start_bounds(group, desired.index);
         let delay = &mut self.maintenance.log_start_delay;
-        let index_max = delay.allowed_start(bounds, cx.env.now(), LOG_START_WAIT_MAX);
+        let index_max = delay.allowed_start(bounds, cx.env.now());
         let Some(start) = cx.env.start_at(group, start_offset, index_max) else {
             return;
         };

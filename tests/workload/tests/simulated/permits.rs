@@ -2,7 +2,7 @@
 
 use corelog_workload::cluster::{
     CleanupKind, CompactionWaitEnd, DeletionHazard, check_deletion_permits,
-    compaction_without_a_replica,
+    compaction_beside_a_short_absence, compaction_without_a_replica,
 };
 
 #[test]
@@ -22,6 +22,11 @@ fn compaction_waits_for_an_absent_replica_only_while_there_is_time_and_room() {
     compaction_without_a_replica(0, CompactionWaitEnd::Timeout);
     compaction_without_a_replica(0, CompactionWaitEnd::TimeoutAfterElection);
     compaction_without_a_replica(1, CompactionWaitEnd::LowDiskSpace);
+}
+
+#[test]
+fn compaction_does_not_pass_a_replica_that_was_just_in_sync() {
+    compaction_beside_a_short_absence(0);
 }
 
 #[test]
