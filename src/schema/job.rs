@@ -16,13 +16,19 @@ use crate::{
 const PAGE_LIMITS: DecodeLimits =
     DecodeLimits { depth_max: 64, items_max: 20_000, output_bytes_max: 64 << 10 };
 
+/// The length to which a text may grow in its canonical spelling, which can have the types of its
+/// references in it. With its escapes, it must still fit into a record.
+const GROWN_TEXT_BYTES_MAX: usize = 512 << 10;
+
 /// A request to the child process.
 #[derive(Serialize, Deserialize)]
 pub enum Job {
-    /// Validates a schema, and gives the `Digest` of its normal form.
+    /// Validates a schema, and gives it `Normalized`.
     Normalize(SchemaSource, Strictness),
     /// Gives the `Reasons` why `reader` can't read the records of `writer`.
     Compare { reader: SchemaSource, writer: SchemaSource },
+    /// Gives the `ReducedDigest` of a schema: see [`ParsedSchema::reduced_form`].
+    Reduce(SchemaSource),
     /// Gives a schema's `Text` in another format.
     Render(SchemaSource, TextFormat),
     /// Gives the `Records` for payloads, which are in base64.
@@ -43,9 +49,15 @@ pub enum TextFormat {
 /// The result of a [`Job`].
 #[derive(Serialize, Deserialize)]
 pub enum JobOutput {
-    Digest([u8; 32]),
+    Normalized {
+        /// The SHA-256 hash of the normal form.
+        digest: [u8; 32],
+        /// The text that a new version gets, unless that is the given one.
+        canonical_text: Option<String>,
+    },
     Reasons(Vec<String>),
     Text(String),
+    ReducedDigest(Option<[u8; 32]>),
     /// The JSON of each payload.
     Records(Vec<Result<String, SchemaError>>),
 }
@@ -59,16 +71,19 @@ impl Job {
     /// Does the work. It may take any time and memory, so only the child process calls this.
     ///
     /// # Errors
-    /// If a schema is invalid.
+    /// If a schema is invalid, or a comparison is undecided.
     pub fn run(self) -> Result<JobOutput, SchemaError> {
         let parse_stored = |source| ParsedSchema::parse(source, Strictness::Stored);
         Ok(match &self {
             Self::Normalize(source, strictness) => {
-                let form = ParsedSchema::parse(source, *strictness)?.normal_form();
-                JobOutput::Digest(Sha256::digest(form).into())
+                let schema = ParsedSchema::parse(source, *strictness)?;
+                let form = schema.normal_form();
+                let canonical_text =
+                    schema.canonical_text().filter(|text| may_replace(source, text, &form));
+                JobOutput::Normalized { digest: Sha256::digest(form).into(), canonical_text }
             }
             Self::Compare { reader, writer } => JobOutput::Reasons(
-                parse_stored(reader)?.reasons_against_reading(&parse_stored(writer)?),
+                parse_stored(reader)?.reasons_against_reading(&parse_stored(writer)?)?,
             ),
             Self::Render(source, format) => JobOutput::Text(match format {
                 TextFormat::Printed => print_descriptor(source)?,
@@ -77,6 +92,9 @@ impl Job {
                     AvroSchema::parse(source, Strictness::Stored)?.print_resolved()?
                 }
             }),
+            Self::Reduce(source) => JobOutput::ReducedDigest(
+                parse_stored(source)?.reduced_form().map(|form| Sha256::digest(form).into()),
+            ),
             Self::Decode(source, payloads) => {
                 let codec = RecordCodec::new(source)?;
                 let decode = |payload| {
@@ -87,4 +105,16 @@ impl Job {
             }
         })
     }
+}
+
+/// Returns whether `text` is another spelling of `source` that can be stored in its place. It must
+/// have the same normal form, or the client would not find its own version again.
+fn may_replace(source: &SchemaSource, text: &str, normal_form: &[u8]) -> bool {
+    if text == source.text || text.len() > source.text.len().max(GROWN_TEXT_BYTES_MAX) {
+        return false;
+    }
+
+    let respelled = SchemaSource { text: text.to_owned(), ..source.clone() };
+    let schema = ParsedSchema::parse(&respelled, Strictness::Stored);
+    schema.is_ok_and(|schema| schema.normal_form() == normal_form)
 }

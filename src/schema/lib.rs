@@ -12,6 +12,7 @@ mod job;
 mod json;
 mod json_text;
 mod limits;
+mod ordered_json;
 mod parsed;
 mod protobuf;
 mod record_json;
@@ -22,5 +23,7 @@ pub use framing::{SchemaKey, split_record};
 pub use job::{Job, JobOutput, TextFormat};
 pub use limits::DecodeLimits;
 pub use parsed::ParsedSchema;
-pub use protobuf::{is_serialized_descriptor, print_descriptor, serialize_descriptor};
+pub use protobuf::{
+    is_serialized_descriptor, move_map_entries_last, print_descriptor, serialize_descriptor,
+};
 pub use source::{Import, SchemaError, SchemaSource, SchemaType, Strictness};

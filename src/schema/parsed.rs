@@ -28,7 +28,7 @@ impl ParsedSchema {
     /// Returns bytes that are equal for two spellings of one schema. They are never stored.
     ///
     /// They ignore spacing, the order of JSON's keys and the spelling of names, and have Avro's
-    /// references inlined. They keep defaults, attributes, and the order of fields and messages.
+    /// references inlined. They keep defaults, attributes, and each order that records depend on.
     pub fn normal_form(&self) -> Vec<u8> {
         match self {
             Self::Avro(schema) => schema.normal_form(),
@@ -37,16 +37,38 @@ impl ParsedSchema {
         }
     }
 
+    /// Returns the text in the spelling that Confluent's registry stores. It is `None` for
+    /// Protobuf, and if the text would be nested too deeply.
+    pub fn canonical_text(&self) -> Option<String> {
+        match self {
+            Self::Avro(schema) => schema.print_canonical().ok(),
+            Self::Protobuf(_) => None,
+            Self::Json(schema) => Some(schema.print_canonical()),
+        }
+    }
+
+    /// Returns the normal form of what Confluent's registry stores for this schema, if that may
+    /// lack a part of it. It drops the custom options of a Protobuf descriptor.
+    pub fn reduced_form(&self) -> Option<Vec<u8>> {
+        match self {
+            Self::Protobuf(schema) => schema.reduced_form(),
+            Self::Avro(_) | Self::Json(_) => None,
+        }
+    }
+
     /// Returns why a reader with this schema can't read all records of `writer`: one sentence per
     /// reason, which names the field. It is empty if the schemas are compatible.
-    pub fn reasons_against_reading(&self, writer: &Self) -> Vec<String> {
+    ///
+    /// # Errors
+    /// If neither that nor the opposite could be proven.
+    pub fn reasons_against_reading(&self, writer: &Self) -> Result<Vec<String>, SchemaError> {
         match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => reader.reasons_against_reading(writer),
             (Self::Json(reader), Self::Json(writer)) => reader.reasons_against_reading(writer),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => {
-                reader.reasons_against_reading(writer)
+                Ok(reader.reasons_against_reading(writer))
             }
-            _ => vec!["the schemas have different types".to_owned()],
+            _ => Ok(vec!["the schemas have different types".to_owned()]),
         }
     }
 }

@@ -1,8 +1,14 @@
 //! The schema registry's REST interface, on real nodes. `tests/compat/registry` has real clients
 //! and faults.
 
+mod cluster;
+mod contracts;
+mod formats;
 mod guards;
 mod ids;
+mod moved;
+mod parameters;
+mod protobuf;
 mod rights;
 mod routes;
 
@@ -50,6 +56,11 @@ impl RegistryClient {
     }
 
     fn send_once(&self, request: &str, body: &Value) -> (u16, Value) {
+        read_response(self.start_request(request, body))
+    }
+
+    /// Sends a request, and returns the connection on which its response will arrive.
+    fn start_request(&self, request: &str, body: &Value) -> TcpStream {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let (headers, length) = (self.headers.join("\r\n"), body.len());
         let text = format!(
@@ -58,11 +69,7 @@ impl RegistryClient {
 
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.write_all(text.as_bytes()).unwrap();
-        let mut response = String::new();
-        stream.read_to_string(&mut response).unwrap();
-
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).unwrap())
+        stream
     }
 
     /// Sends a request that must succeed, and returns the body.
@@ -101,6 +108,15 @@ impl RegistryClient {
             self.ok(&format!("DELETE /subjects/{subject}{query}"), &Value::Null);
         }
     }
+}
+
+/// Returns the status and the body.
+fn read_response(mut stream: TcpStream) -> (u16, Value) {
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).unwrap())
 }
 
 /// Returns the body with an Avro record, whose fields have these names and a default.

@@ -1,6 +1,7 @@
 //! `corelog schema`, against the registry of a real node.
 
 mod failures;
+mod moving;
 mod records;
 
 use serde_json::json;
@@ -15,6 +16,11 @@ const ORDER: &str = r#"{"type":"record","name":"Order","doc":"Größe","fields":
 /// Returns [`ORDER`] with one more field.
 fn order_with(field: &str) -> String {
     ORDER.replace("]}", &format!(",{field}]}}"))
+}
+
+/// Returns [`ORDER`], or a schema that is derived from it, as the registry stores it.
+fn as_stored(schema: &str) -> String {
+    schema.replace('\n', "")
 }
 
 /// A broker that serves a schema registry.
@@ -85,13 +91,14 @@ fn schemas_are_registered_listed_shown_and_deleted() {
     }
     let second = order_with(r#"{"name":"paid","type":"boolean","default":false}"#);
     let second_id = node.register("a/b%c", &second);
+    let (first, second) = (as_stored(ORDER), as_stored(&second));
 
     assert_eq!(node.run_ok("schema list", ""), "SUBJECT\na/b%c\n");
     assert_eq!(node.run_ok("schema show a/b%c --text", ""), second);
-    assert_eq!(node.run_ok(&format!("schema show --id {id} --text"), ""), ORDER);
+    assert_eq!(node.run_ok(&format!("schema show --id {id} --text"), ""), first);
     let details =
         format!("subject      a/b%c\nversion      1\nid           {id}\ntype         AVRO\n\n");
-    assert_eq!(node.run_ok("schema show a/b%c --version 1", ""), format!("{details}{ORDER}"));
+    assert_eq!(node.run_ok("schema show a/b%c --version 1", ""), format!("{details}{first}\n"));
     let shown = json!({
         "subject": "a/b%c", "version": 2, "id": second_id, "type": "AVRO", "references": [], "schema": second,
     });

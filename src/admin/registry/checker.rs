@@ -1,16 +1,18 @@
 //! Runs jobs in the child process, one at a time. Users take turns, so one user's slow schemas
-//! delay another's by one job.
+//! delay another's by one job. A job that was run recently gets its result from memory, because
+//! the tasks of an application start together, and all send the same schema.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Stdio};
-use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::Principal;
 use corelog_front::ClientIdentity;
 use corelog_rt::confinement::is_own_fault;
 use corelog_schema::{Job, JobOutput, SchemaError};
+use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::pipe;
 use tokio::sync::{Mutex, Semaphore};
@@ -18,13 +20,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::error::{RefusalCode, RegistryError, Result};
+use super::schema::Digest;
 use super::turns::NamedLocks;
 use super::worker::{JOB_CPU_TIME_MAX, START_ARGUMENT, WORKER_BYTES_MAX, own_program};
 
-/// The most jobs that wait or run.
-const WAITING_JOBS_MAX: usize = 64;
-/// The most of these that one user may have, so that others always find room.
-const WAITING_JOBS_PER_USER_MAX: usize = 48;
+/// The most jobs that wait or run. Each connection has one at most, and so has each viewer of the
+/// status page.
+const WAITING_JOBS_MAX: usize = 2048;
+/// The size at which the remembered replies are dropped, and the longest one that is kept.
+const REMEMBERED_BYTES_MAX: usize = 4 << 20;
+const REMEMBERED_REPLY_BYTES_MAX: usize = 1 << 20;
 const TURN_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The real time of one job. Beside a busy core, the child gets only a tenth of a CPU.
 const JOB_TIME_MAX: Duration = Duration::from_secs(60);
@@ -46,6 +51,14 @@ struct WorkerProcess {
     process: Option<Child>,
     input: pipe::Sender,
     output: BufReader<pipe::Receiver>,
+    replies: RememberedReplies,
+}
+
+/// The child's recent replies, by the digests of their jobs.
+#[derive(Default)]
+struct RememberedReplies {
+    by_job: BTreeMap<Digest, Vec<u8>>,
+    bytes: usize,
 }
 
 impl SchemaChecker {
@@ -69,9 +82,8 @@ impl SchemaChecker {
         make_job: impl Fn() -> Job,
     ) -> Result<JobOutput> {
         let user = self.users.get(&user_name(client));
-        let has_room = Arc::strong_count(&user) <= WAITING_JOBS_PER_USER_MAX;
-        let permit = self.waiting.try_acquire().ok().filter(|_| has_room);
-        let _permit = permit.ok_or_else(|| checker_failed("too many are waiting"))?;
+        let _permit =
+            self.waiting.try_acquire().map_err(|_| checker_failed("too many are waiting"))?;
 
         let turn = async { (user.lock().await, self.child.lock().await) };
         let turn = timeout(TURN_WAIT_MAX, turn).await;
@@ -105,7 +117,8 @@ impl WorkerProcess {
             .stdout(child_output.into_blocking_fd()?)
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Self { process: Some(process), input, output: BufReader::new(output) })
+        let output = BufReader::new(output);
+        Ok(Self { process: Some(process), input, output, replies: RememberedReplies::default() })
     }
 
     fn is_running(&mut self) -> bool {
@@ -118,6 +131,11 @@ impl WorkerProcess {
     ) -> io::Result<std::result::Result<JobOutput, SchemaError>> {
         let mut line = serde_json::to_vec(&job)?;
         drop(job);
+        let key: Digest = Sha256::digest(&line).into();
+        if let Some(reply) = self.replies.by_job.get(&key) {
+            return Ok(serde_json::from_slice(reply)?);
+        }
+
         line.push(b'\n');
         self.input.write_all(&line).await?;
 
@@ -126,7 +144,10 @@ impl WorkerProcess {
         if line.len() as u64 == REPLY_BYTES_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        Ok(serde_json::from_slice(&line)?)
+
+        let result = serde_json::from_slice(&line)?;
+        self.replies.insert(key, &line);
+        Ok(result)
     }
 
     /// Ends the child after a failed exchange, and returns whether its job was to blame.
@@ -142,6 +163,20 @@ impl WorkerProcess {
             ));
         }
         checker_failed(format!("their process has ended: {error}"))
+    }
+}
+
+impl RememberedReplies {
+    fn insert(&mut self, job: Digest, reply: &[u8]) {
+        if reply.len() > REMEMBERED_REPLY_BYTES_MAX {
+            return;
+        }
+        if self.bytes + reply.len() > REMEMBERED_BYTES_MAX {
+            *self = Self::default();
+        }
+
+        self.bytes += size_of::<(Digest, Vec<u8>)>() + reply.len();
+        self.by_job.insert(job, reply.to_vec());
     }
 }
 

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use corelog_schema::{Job, JobOutput, SchemaType, Strictness};
+use corelog_schema::{Job, JobOutput, SchemaType, Strictness, is_serialized_descriptor};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::checker::{SchemaChecker, shorten, unexpected_output};
 use super::error::{RefusalCode, Result};
+use super::inheritance::compatibility_group;
 use super::names::{context_of, qualify};
 use super::permissions::Caller;
 use super::records::SettingKind;
@@ -24,6 +25,8 @@ const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 /// The reason that stands in for those which would name the fields of a hidden schema.
 const HIDDEN_REASON: &str =
     "the reasons need Describe on all subjects that this version references";
+/// The last of the reasons against a schema.
+const WAY_AROUND: &str = "to register it anyway, set the subject's compatibility level to NONE";
 
 /// A client's schema for one subject, with what the child process has found out about it.
 pub(super) struct Candidate<'a> {
@@ -31,8 +34,12 @@ pub(super) struct Candidate<'a> {
     pub(super) resolved: ResolvedSchema,
     /// The digest of its normal form, and how strictly it was validated for that.
     normal_form: Option<(Digest, Strictness)>,
+    /// Its text in Confluent's spelling, once it is validated and if that is another text.
+    canonical_text: Option<String>,
     /// The versions that it is compatible with.
     compatible: BTreeSet<(Digest, Direction)>,
+    /// The digest of its normal form without custom options, if it is a Protobuf descriptor.
+    reduced_form: Option<Digest>,
     /// Its place among the candidates with references, whose lists of imports take memory.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -48,6 +55,7 @@ pub(super) enum Direction {
 /// A job whose result a decision needs.
 pub(super) enum MissingJob {
     Validate(Strictness),
+    Reduce,
     Normalize(ResolvedSchema),
     Compare { number: i32, stored: ResolvedSchema, direction: Direction },
 }
@@ -88,7 +96,9 @@ impl<'a> Candidate<'a> {
             subject,
             resolved,
             normal_form: None,
+            canonical_text: None,
             compatible: BTreeSet::new(),
+            reduced_form: None,
             _permit: None,
         })
     }
@@ -99,6 +109,15 @@ impl<'a> Candidate<'a> {
 
     pub(super) fn content(&self) -> &SchemaContent {
         &self.resolved.schema.content
+    }
+
+    /// Returns the content that a new version gets. The schema must be [`Candidate::validated`].
+    pub(super) fn canonical_content(&self) -> SchemaContent {
+        let mut content = self.content().clone();
+        if let Some(text) = &self.canonical_text {
+            content.text.clone_from(text);
+        }
+        content
     }
 
     /// Checks that the references still name what was compared, and that none is deleted.
@@ -126,17 +145,18 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Finds the newest version with the same text, or else with the same normal form.
+    /// Finds the newest eligible version with the same text, or else with the same normal form.
     pub(super) fn find_equal<'s>(
         &self,
         state: &'s RegistryState,
         deleted: Deleted,
+        is_eligible: impl Fn(&Version) -> bool,
     ) -> Decision<Option<&'s Version>> {
         let own = self.content();
         let comparable = || {
             state.versions(self.subject, deleted).rev().filter(|version| {
                 let stored = &version.schema.content;
-                stored.schema_type == own.schema_type && own.accepts_contract_of(stored)
+                stored.schema_type == own.schema_type && is_eligible(version)
             })
         };
 
@@ -151,8 +171,9 @@ impl<'a> Candidate<'a> {
         let similar = comparable().filter(|version| {
             own.schema_type == SchemaType::Avro || own.has_references_of(&version.schema.content)
         });
+        let similar = Vec::from_iter(similar);
         let mut missing = Vec::new();
-        for version in similar {
+        for &version in &similar {
             match version.schema.normal_form.get() {
                 Some(form) if *form == Some(normal_form) && missing.is_empty() => {
                     return Ok(Some(version));
@@ -164,7 +185,21 @@ impl<'a> Candidate<'a> {
                 ),
             }
         }
-        if missing.is_empty() { Ok(None) } else { Err(missing) }
+        if missing.is_empty() { self.find_reduced(&similar) } else { Err(missing) }
+    }
+
+    /// Finds the version that Confluent's registry has stored for this Protobuf descriptor. That
+    /// text lacks the descriptor's custom options.
+    fn find_reduced<'s>(&self, versions: &[&'s Version]) -> Decision<Option<&'s Version>> {
+        let own = self.content();
+        let is_descriptor =
+            own.schema_type == SchemaType::Protobuf && is_serialized_descriptor(&own.text);
+        if !is_descriptor || versions.is_empty() {
+            return Ok(None);
+        }
+
+        let form = Some(self.reduced_form.ok_or_else(|| vec![MissingJob::Reduce])?);
+        Ok(versions.iter().copied().find(|version| version.schema.normal_form.get() == Some(&form)))
     }
 
     /// Decides that the schema is compatible by the subject's level: with `only`, or else with the
@@ -187,8 +222,10 @@ impl<'a> Candidate<'a> {
         let count = if level.ends_with("_TRANSITIVE") { usize::MAX } else { 1 };
         let versions: Vec<&Version> = match only {
             Some(version) => vec![version],
-            None => state.versions(self.subject, Deleted::Hidden).rev().take(count).collect(),
+            None => state.versions(self.subject, Deleted::Hidden).rev().collect(),
         };
+        let is_in_group = compatibility_group(state, self.subject, self.content())?;
+        let versions = Vec::from_iter(versions.into_iter().filter(|v| is_in_group(v)).take(count));
 
         let pairs =
             versions.iter().flat_map(|v| directions.iter().map(move |direction| (v, *direction)));
@@ -206,7 +243,7 @@ impl<'a> Candidate<'a> {
     /// against the first version that the schema is not compatible with, or else nothing.
     ///
     /// # Errors
-    /// If the schema is invalid, or the child process is unavailable.
+    /// If the schema is invalid, a comparison is undecided, or the child process is unavailable.
     pub(super) async fn run(
         &mut self,
         checker: &SchemaChecker,
@@ -216,16 +253,26 @@ impl<'a> Candidate<'a> {
         for job in jobs {
             match job {
                 MissingJob::Validate(strictness) => {
-                    let digest = normalize(checker, caller, &self.resolved, strictness).await?;
+                    let (digest, canonical_text) =
+                        normalize(checker, caller, &self.resolved, strictness).await?;
+                    self.canonical_text = canonical_text;
                     self.normal_form = Some((digest, strictness));
                 }
                 MissingJob::Normalize(stored) => {
                     let digest = match normalize(checker, caller, &stored, Strictness::Stored).await
                     {
                         Err(error) if error.is_retriable() => return Err(error),
-                        digest => digest.ok(),
+                        normalized => normalized.ok().map(|(digest, _)| digest),
                     };
                     stored.schema.normal_form.get_or_init(|| digest);
+                }
+                MissingJob::Reduce => {
+                    let job = || Job::Reduce(self.resolved.to_source());
+                    let output = checker.run(&caller.client, job).await?;
+                    let JobOutput::ReducedDigest(Some(digest)) = output else {
+                        return Err(unexpected_output());
+                    };
+                    self.reduced_form = Some(digest);
                 }
                 MissingJob::Compare { number, stored, direction } => {
                     let reasons = self.compare(checker, caller, &stored, direction).await?;
@@ -238,10 +285,9 @@ impl<'a> Candidate<'a> {
                                 format!("version {number} can't read its records")
                             }
                         };
-                        return Ok(reasons
-                            .iter()
-                            .map(|why| format!("{context}: {}", shorten(why)))
-                            .collect());
+                        let reasons =
+                            reasons.iter().map(|why| format!("{context}: {}", shorten(why)));
+                        return Ok(reasons.chain([WAY_AROUND.to_owned()]).collect());
                     }
                     self.compatible.insert((stored.schema.digest, direction));
                 }
@@ -278,14 +324,15 @@ impl<'a> Candidate<'a> {
     }
 }
 
+/// Returns the digest of a schema's normal form, and its canonical text if that is another one.
 async fn normalize(
     checker: &SchemaChecker,
     caller: &Caller,
     schema: &ResolvedSchema,
     strictness: Strictness,
-) -> Result<Digest> {
+) -> Result<(Digest, Option<String>)> {
     match checker.run(&caller.client, || Job::Normalize(schema.to_source(), strictness)).await? {
-        JobOutput::Digest(digest) => Ok(digest),
+        JobOutput::Normalized { digest, canonical_text } => Ok((digest, canonical_text)),
         _ => Err(unexpected_output()),
     }
 }

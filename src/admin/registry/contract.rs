@@ -1,23 +1,113 @@
-//! The metadata or the rules of a schema, which only clients apply.
+//! The *contract* of a schema, which is its metadata and its rules: as it is stored, and parsed.
 
 use std::sync::Arc;
 
+use md5::{Digest as _, Md5};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+
+use super::metadata::Metadata;
+use super::rules::RuleSet;
+
+/// A contract that every client can read. Its parts may be absent.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Contract {
+    pub(super) metadata: Option<Metadata>,
+    pub(super) rule_set: Option<RuleSet>,
+}
+
+/// What a contract means, however it is spelled. An empty part counts as an absent one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct ContractKey {
+    /// The hash of all but `version`. It is never stored.
+    pub(super) digest: [u8; 32],
+    /// The property `confluent:version`.
+    pub(super) version: Option<i32>,
+}
 
 /// A `metadata` or a `ruleSet`, or its absence. It is held as text, because a client's JSON can
 /// take a hundred times its length as a tree.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(super) struct ContractPart {
     json: Option<Arc<str>>,
-    /// The hash of what it means. `None` if it is absent or empty.
+    /// The hash of its JSON, from which stored digests are made. `None` if it is absent or empty.
     digest: Option<[u8; 32]>,
     /// The memory that it takes as a tree, as in a response.
     tree_bytes: usize,
 }
 
+impl Contract {
+    /// Parses the stored parts.
+    ///
+    /// # Errors
+    /// If one is malformed. Version 0.6 has stored any JSON.
+    pub(super) fn parse(
+        metadata: &ContractPart,
+        rule_set: &ContractPart,
+    ) -> serde_json::Result<Self> {
+        Ok(Self { metadata: metadata.parse()?, rule_set: rule_set.parse()? })
+    }
+
+    /// Adds the entries and the rules of `upper`, which replace those with the same names.
+    pub(super) fn overlay(&mut self, upper: Self) {
+        if let Some(metadata) = upper.metadata {
+            self.metadata.get_or_insert_default().overlay(metadata);
+        }
+        if let Some(rule_set) = upper.rule_set {
+            self.rule_set.get_or_insert_default().overlay(rule_set);
+        }
+    }
+
+    /// Feeds the hash from which Confluent makes a GUID. A byte marks each part that is present.
+    pub(super) fn hash(&self, hash: &mut Md5) {
+        if let Some(metadata) = &self.metadata {
+            hash.update([1]);
+            metadata.hash(hash);
+        }
+        if let Some(rule_set) = &self.rule_set {
+            hash.update([1]);
+            rule_set.hash(hash);
+        }
+    }
+
+    pub(super) fn into_key(self) -> ContractKey {
+        let mut metadata = self.metadata.unwrap_or_default();
+        let version = metadata.take_version();
+        let json = json!([metadata, self.rule_set.unwrap_or_default()]);
+        ContractKey { digest: Sha256::digest(json.to_string()).into(), version }
+    }
+}
+
+impl ContractKey {
+    /// Returns a key for parts that can't be parsed. No valid contract has it.
+    pub(super) fn of_malformed(parts: [&ContractPart; 2]) -> Self {
+        let json = json!(parts.map(ContractPart::digest));
+        Self { digest: Sha256::digest(json.to_string()).into(), version: None }
+    }
+}
+
 impl ContractPart {
+    /// Wraps any JSON. Null stands for absence.
+    pub(super) fn new(value: &Value) -> Self {
+        let meaning = pruned(value);
+        Self {
+            json: (!value.is_null()).then(|| value.to_string().into()),
+            digest: (!meaning.is_null()).then(|| Sha256::digest(meaning.to_string()).into()),
+            tree_bytes: tree_bytes(value),
+        }
+    }
+
+    pub(super) fn parse<T: DeserializeOwned>(&self) -> serde_json::Result<Option<T>> {
+        self.json.as_deref().map(serde_json::from_str).transpose()
+    }
+
+    /// Returns the length of its JSON.
+    pub(super) fn text_bytes(&self) -> usize {
+        self.json.as_deref().map_or(0, str::len)
+    }
+
     /// Returns whether the field was null or missing. An empty one ends inheritance.
     pub(super) fn is_absent(&self) -> bool {
         self.json.is_none()
@@ -34,13 +124,7 @@ impl ContractPart {
 
 impl<'de> Deserialize<'de> for ContractPart {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = Value::deserialize(deserializer)?;
-        let meaning = pruned(&value);
-        Ok(Self {
-            json: (!value.is_null()).then(|| value.to_string().into()),
-            digest: (!meaning.is_null()).then(|| Sha256::digest(meaning.to_string()).into()),
-            tree_bytes: tree_bytes(&value),
-        })
+        Ok(Self::new(&Value::deserialize(deserializer)?))
     }
 }
 
@@ -66,7 +150,7 @@ fn pruned(value: &Value) -> Value {
 }
 
 /// Estimates the memory of a parsed value. A map's smallest node has room for eleven entries.
-fn tree_bytes(value: &Value) -> usize {
+pub(super) fn tree_bytes(value: &Value) -> usize {
     const MAP_BYTES_MIN: usize = 640;
     let children = match value {
         Value::Null => return 0,

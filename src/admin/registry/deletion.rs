@@ -145,18 +145,14 @@ pub(super) fn purge_subject(
 
     // The newest go first, because they may reference older ones.
     let kept_count = versions.len().saturating_sub(VERSIONS_PER_BATCH_MAX);
-    let mut records = purge_versions(state, subject, &versions[kept_count..]);
-    for kind in [SettingKind::Config, SettingKind::Mode] {
-        if kept_count == 0 && state.setting(kind, subject).is_some() {
-            records.extend(state.tombstones(&RecordKey::Setting(kind, subject.to_owned())));
-        }
-    }
+    let records = purge_versions(state, subject, &versions[kept_count..]);
 
     let numbers = versions.iter().map(|version| version.number).collect();
     Ok(Change::new(records, (numbers, kept_count == 0)))
 }
 
 /// Returns the records that remove versions, and that keep their ids from being given again.
+/// The subject's settings go with its last version.
 fn purge_versions(state: &RegistryState, subject: &str, versions: &[&Version]) -> Vec<NewRecord> {
     let context = context_of(subject);
     let mut records = vec![NewRecord::highest_id(state.highest_id())];
@@ -166,6 +162,13 @@ fn purge_versions(state: &RegistryState, subject: &str, versions: &[&Version]) -
         if state.deleted_id_count() < DELETED_IDS_MAX {
             let meaning = state.meaning(subject, &version.schema);
             records.push(NewRecord::deleted_id(context, version.id, version.schema.guid, &meaning));
+        }
+    }
+
+    let is_emptied = state.versions(subject, Deleted::Included).nth(versions.len()).is_none();
+    for kind in [SettingKind::Config, SettingKind::Mode] {
+        if is_emptied && state.setting(kind, subject).is_some() {
+            records.extend(state.tombstones(&RecordKey::Setting(kind, subject.to_owned())));
         }
     }
     records

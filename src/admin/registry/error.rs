@@ -30,6 +30,8 @@ pub(super) enum RefusalCode {
     Referenced = 42206,
     InvalidSubject = 42208,
     TooLarge = 42209,
+    InvalidRules = 42210,
+    ContextNotEmpty = 42211,
     /// The request may succeed later. Clients retry it.
     Unavailable = 50001,
 }

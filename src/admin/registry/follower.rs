@@ -24,6 +24,10 @@ const ROUND_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long after the first failed round requests still wait for a new leader.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How often a round calls a leader without a lease, and the pause between two calls. An idle
+/// leader renews its lease at the first call.
+const LEASE_ATTEMPTS_MAX: u32 = 10;
+const LEASE_PAUSE: Duration = Duration::from_millis(2);
 /// The age up to which requests check ACLs against the same image. So core 0 gets ten calls per
 /// second, however many ids are looked up.
 const IMAGE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -218,7 +222,7 @@ impl TopicFollower {
 
     /// Applies the records up to the high watermark. A loaded state stops at the first gap.
     async fn read_to_end(&self, key: PartitionKey) -> Result<Continuity> {
-        let end = self.query_offset(key, OffsetQuery::Latest).await?;
+        let end = self.confirmed_high_watermark(key).await?;
         let mut continuity = Continuity::Complete;
 
         let mut next = self.replica().next_offset();
@@ -255,6 +259,25 @@ impl TopicFollower {
         }
 
         Ok(continuity)
+    }
+
+    /// Returns the high watermark of a leader that holds its lease.
+    ///
+    /// A leader that was paused or cut off still answers a query for its high watermark, while its
+    /// successor takes new schemas. But it reports a read beyond its end only with a lease.
+    async fn confirmed_high_watermark(&self, key: PartitionKey) -> Result<Offset> {
+        let beyond_end = Offset(i64::MAX);
+        for _ in 0..LEASE_ATTEMPTS_MAX {
+            let read = |reply_to| StatusCoreRequest::ReadBatches(key, beyond_end, reply_to);
+            match self.call(read).await? {
+                Err(corelog_broker::Error::OffsetOutOfRange { end, .. }) => return Ok(end),
+                Err(corelog_broker::Error::NotLeader { .. }) => sleep(LEASE_PAUSE).await,
+                Err(error) => return Err(store_failed(error)),
+                // A mirror lags anyway. A leader that is not ready yet refuses the query.
+                Ok(_) => return self.query_offset(key, OffsetQuery::Latest).await,
+            }
+        }
+        Err(store_failed("no quorum confirms its leader"))
     }
 
     async fn query_offset(&self, key: PartitionKey, query: OffsetQuery) -> Result<Offset> {

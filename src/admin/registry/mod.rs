@@ -9,28 +9,41 @@
 //!
 //! | part | files |
 //! |---|---|
-//! | the topic's records, and the state | `records`, `state`, `schema`, `contract`, `names` |
+//! | the topic's records, and the state | `records`, `state`, `schema`, `names` |
+//! | metadata and rules | `contract`, `metadata`, `rules`, `inheritance` |
 //! | reading and appending; new ids | `follower`, `writer` |
 //! | the child process | `checker`, `worker` |
-//! | the operations | `registration`, `compatibility`, `deletion`, `settings`, `reads` |
+//! | a client's schema | `registration`, `matching`, `compatibility` |
+//! | other operations | `deletion`, `reads`, `lists`, `contexts`, `associations` |
+//! | settings | `settings`, `config` |
 //! | records on the status page | `decoding` |
 //! | who may do what | `permissions` |
-//! | HTTP | `server`, `routes` |
+//! | HTTP | `server`, `routes`, `request`, `scalars` |
 //! | startup, and health | `service`, `upkeep` |
 
+mod associations;
 mod checker;
 mod compatibility;
+mod config;
+mod contexts;
 mod contract;
 mod decoding;
 mod deletion;
 mod error;
 mod follower;
+mod inheritance;
+mod lists;
+mod matching;
+mod metadata;
 mod names;
 mod permissions;
 mod reads;
 mod records;
 mod registration;
+mod request;
 mod routes;
+mod rules;
+mod scalars;
 mod schema;
 mod server;
 mod service;

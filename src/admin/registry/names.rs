@@ -7,11 +7,33 @@ use super::error::{RefusalCode, Result};
 const SUBJECT_BYTES_MAX: usize = 512;
 /// Another spelling of the default context's prefix.
 const DEFAULT_CONTEXT: &str = ":.:";
+/// The scope of settings that apply to all contexts. It has no subjects.
+pub(super) const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
+/// The start of a prefix that selects subjects in all contexts.
+pub(super) const ALL_CONTEXTS: &str = ":*:";
 
 /// Returns the prefix of a subject's context, with both colons.
 pub(super) fn context_of(subject: &str) -> &str {
+    // Confluent stores such subjects in a context that has ids of its own.
+    if subject.starts_with(ALL_CONTEXTS) {
+        return ALL_CONTEXTS;
+    }
+
     let end = subject.strip_prefix(":.").and_then(|rest| rest.find(':'));
     end.map_or("", |end| &subject[..end + ":.:".len()])
+}
+
+/// Returns the name of the context with this prefix, such as `.staging`, or `.` for the default.
+pub(super) fn context_name(prefix: &str) -> &str {
+    if prefix.is_empty() { "." } else { prefix.trim_matches(':') }
+}
+
+/// Returns the prefix of a context, whose name may lack its dot or have its colons.
+pub(super) fn context_prefix(name: &str) -> String {
+    match name.trim_matches(':') {
+        "*" => ALL_CONTEXTS.to_owned(),
+        name => format!(":.{}:", name.strip_prefix('.').unwrap_or(name)),
+    }
 }
 
 /// Returns the one spelling under which a subject is stored. A subject that names no context gets
@@ -40,8 +62,14 @@ pub(super) fn check_name(name: &str) -> Result<()> {
             "a subject has at most {SUBJECT_BYTES_MAX} bytes, and no control characters"
         )));
     }
-    if name == "*" || name.starts_with(":*:") {
+    if name == "*" || name.starts_with(ALL_CONTEXTS) {
         return Err(RefusalCode::InvalidSubject.because("a wildcard is not a subject"));
+    }
+
+    let (context, subject) = name.split_at(context_of(name).len());
+    let is_in_global_context = context == GLOBAL_CONTEXT && !subject.is_empty();
+    if is_in_global_context || matches!(subject, "__GLOBAL" | "__EMPTY") {
+        return Err(RefusalCode::InvalidSubject.because(format!("the name {name} is reserved")));
     }
     Ok(())
 }

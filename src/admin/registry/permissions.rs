@@ -9,6 +9,10 @@ use corelog_front::{AccessControl, AclAction, ClientIdentity};
 use super::error::{RefusalCode, Result};
 use super::names::{is_context, topic_of};
 
+/// The feature level from which all nodes apply the settings and know the GUIDs that version 0.6
+/// lacks.
+const LEVEL_OF_FULL_CONTRACTS: u16 = 10;
+
 /// The client of one request, with the ACLs at its start.
 pub(super) struct Caller {
     pub(super) client: ClientIdentity,
@@ -17,6 +21,11 @@ pub(super) struct Caller {
 }
 
 impl Caller {
+    /// Returns whether the caller's next request can't reach a node of version 0.6.
+    pub(super) fn is_upgrade_finalized(&self) -> bool {
+        self.image.feature_level() >= LEVEL_OF_FULL_CONTRACTS
+    }
+
     /// Returns whether the caller may see a subject. Audits nothing, so it suits lists.
     pub(super) fn may_describe(&self, subject: &str) -> bool {
         let topic = topic_of(subject);

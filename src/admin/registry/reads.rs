@@ -1,5 +1,5 @@
-//! Finds schemas by id, lists subjects and versions, and gives a schema in the format that a client
-//! has requested.
+//! Finds a version by its id, its number or its properties, and gives it in the format that a
+//! client has requested.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::PoisonError;
@@ -8,18 +8,17 @@ use corelog_schema::{Job, JobOutput, SchemaKey, SchemaType, TextFormat, is_seria
 use serde_json::{Value, json};
 
 use super::checker::unexpected_output;
+use super::contexts::{alias_target, namesakes, subjects_to_search};
 use super::error::{RefusalCode, Result};
 use super::follower::still_loading;
 use super::names::context_of;
 use super::permissions::Caller;
 use super::schema::{Digest, Guid};
 use super::service::Registry;
-use super::state::{Deleted, RegistryState, Version};
+use super::state::{Deleted, RegistryState, SchemaId, Version};
 
 /// The size at which the cache of rendered texts is emptied.
 const RENDERED_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of schemas in one list.
-const LISTED_BYTES_MAX: usize = 8 << 20;
 
 /// The texts that the child process has rendered.
 #[derive(Default)]
@@ -28,36 +27,9 @@ pub(super) struct RenderedTexts {
     bytes: usize,
 }
 
-/// The conditions of a list.
-pub(super) struct ListFilter {
-    pub(super) subject_prefix: String,
-    pub(super) deleted: Deleted,
-    pub(super) offset: usize,
-    pub(super) limit: usize,
-}
-
-impl ListFilter {
-    /// Returns the requested page of a list.
-    pub(super) fn page<T>(&self, items: impl Iterator<Item = T>) -> Vec<T> {
-        items.skip(self.offset).take(self.limit).collect()
-    }
-
-    /// Returns the matching versions that the caller may see, by subject and number.
-    fn versions<'a>(
-        &'a self,
-        state: &'a RegistryState,
-        caller: &'a Caller,
-    ) -> impl Iterator<Item = (&'a str, &'a Version)> {
-        let versions = state.versions_from(&self.subject_prefix);
-        versions.filter(|(subject, version)| {
-            self.deleted.admits(version) && caller.may_describe(subject)
-        })
-    }
-}
-
 impl Registry {
     /// Finds a version that has an id or a GUID, and that the caller may see. `subject` selects the
-    /// context of an id. A hit needs no read of the topic, because ids never change their meaning.
+    /// context of an id. Ids never change their meaning, so most hits need no read of the topic.
     pub(super) async fn find_schema(
         &self,
         caller: &Caller,
@@ -66,7 +38,11 @@ impl Registry {
     ) -> Result<(String, Version)> {
         let find = |state: &RegistryState| find_visible(state, caller, key, subject);
         if let Some(Ok(found)) = self.follower().read_memory(find) {
-            return Ok(found);
+            // If the subject lacks the id, the topic may yet have it in another context.
+            let is_context_known = subject.is_empty() || !context_of(subject).is_empty();
+            if is_context_known || found.0 == subject || matches!(key, SchemaKey::Guid(_)) {
+                return Ok(found);
+            }
         }
 
         match self.follower().read(find).await {
@@ -90,12 +66,12 @@ impl Registry {
         subject: &str,
         deleted: Deleted,
     ) -> Result<Vec<(String, i32)>> {
-        self.find_schema(caller, SchemaKey::Id(id), subject).await?;
+        let (subject, _) = self.find_schema(caller, SchemaKey::Id(id), subject).await?;
         self.follower()
             .read(|state| {
-                let versions = state.versions_with_id(&(context_of(subject).to_owned(), id));
-                let visible =
-                    versions.filter(|(name, v)| deleted.admits(v) && caller.may_describe(name));
+                let versions = state.versions_with_id(&(context_of(&subject).to_owned(), id));
+                let visible = versions
+                    .filter(|(name, v)| deleted.admits(v.is_deleted) && caller.may_describe(name));
                 Ok(visible.map(|(name, version)| (name.to_owned(), version.number)).collect())
             })
             .await
@@ -109,85 +85,62 @@ impl Registry {
         number: Option<i32>,
         deleted: Deleted,
     ) -> Result<BTreeSet<i32>> {
-        caller.require_describe(subject)?;
         self.follower()
             .read(|state| {
                 let among = if number.is_some() { Deleted::Included } else { deleted };
-                let referrers =
-                    state.referrers(subject, state.version(subject, number, among)?.number);
-                let visible =
-                    referrers.filter(|(name, v)| deleted.admits(v) && caller.may_describe(name));
+                let (subject, version) = search_version(state, caller, subject, number, among)?;
+                let referrers = state.referrers(&subject, version.number);
+                let visible = referrers
+                    .filter(|(name, v)| deleted.admits(v.is_deleted) && caller.may_describe(name));
                 Ok(visible.map(|(_, version)| version.id).collect())
             })
             .await
     }
 
-    pub(super) async fn list_subjects(
-        &self,
-        caller: &Caller,
-        filter: &ListFilter,
-    ) -> Result<Vec<String>> {
+    /// Returns the ids that a GUID names, and that the caller may see.
+    pub(super) async fn ids_with_guid(&self, caller: &Caller, guid: Guid) -> Result<Vec<SchemaId>> {
         self.follower()
             .read(|state| {
-                let mut subjects =
-                    Vec::from_iter(filter.versions(state, caller).map(|(name, _)| name));
-                subjects.dedup();
-                Ok(filter.page(subjects.into_iter().map(str::to_owned)))
+                let mut ids = state.ids_with_guid(guid);
+                ids.retain(|id| state.versions_with_id(id).any(|(s, _)| caller.may_describe(s)));
+                Ok(ids)
             })
             .await
     }
 
-    /// Returns the names of the contexts in which the caller may see a subject, such as `.staging`.
-    pub(super) async fn list_contexts(
+    /// Finds a version by its number, or else the latest. Returns it with the subject that has it.
+    pub(super) async fn find_version(
         &self,
         caller: &Caller,
-        filter: &ListFilter,
-    ) -> Result<Vec<String>> {
-        self.follower()
-            .read(|state| {
-                let named = filter
-                    .versions(state, caller)
-                    .map(|(name, _)| context_of(name).trim_matches(':'));
-                let contexts =
-                    BTreeSet::from_iter(named.filter(|name| !name.is_empty()).chain(["."]));
-                Ok(filter.page(contexts.into_iter().map(str::to_owned)))
-            })
-            .await
+        subject: &str,
+        number: Option<i32>,
+        deleted: Deleted,
+    ) -> Result<(String, Version)> {
+        self.follower().read(|state| search_version(state, caller, subject, number, deleted)).await
     }
 
-    /// Returns the matching versions with their schemas, or only the latest of each subject.
-    pub(super) async fn list_schemas(
+    /// Finds the latest version whose metadata has all these properties, each a name and a value.
+    pub(super) async fn latest_with_properties(
         &self,
-        caller: &Caller,
-        filter: &ListFilter,
-        is_latest_only: bool,
-    ) -> Result<Vec<Value>> {
-        let _permit = self.wait_to_list().await;
-        let versions = self.follower().read(|state| {
-            let mut versions = Vec::from_iter(filter.versions(state, caller));
-            if is_latest_only {
-                versions =
-                    versions.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last).copied().collect();
-            }
-            Ok(filter.page(
-                versions.into_iter().map(|(name, version)| (name.to_owned(), version.clone())),
-            ))
-        });
-        let versions = versions.await?;
+        subject: &str,
+        properties: &[(String, String)],
+        deleted: Deleted,
+    ) -> Result<Version> {
+        let has_properties = |version: &&Version| {
+            version.schema.content.parsed_metadata().is_some_and(|metadata| {
+                properties
+                    .iter()
+                    .all(|(name, value)| metadata.property(name) == Some(value.as_str()))
+            })
+        };
 
-        let bytes: usize =
-            versions.iter().map(|(name, version)| name.len() + version.schema.bytes()).sum();
-        if bytes > LISTED_BYTES_MAX {
-            return Err(
-                RefusalCode::TooLarge.because("the list is too large: use offset and limit")
-            );
-        }
-
-        let mut list = Vec::new();
-        for (subject, version) in &versions {
-            list.push(self.version_json(caller, subject, version, "").await?);
-        }
-        Ok(list)
+        self.follower()
+            .read(|state| {
+                state.version(subject, None, deleted)?;
+                let found = state.versions(subject, deleted).rfind(has_properties).cloned();
+                found.ok_or_else(|| RefusalCode::NoSchema.because("Schema not found"))
+            })
+            .await
     }
 
     /// Returns a version as Confluent describes it, with its text in `format`.
@@ -202,10 +155,13 @@ impl Registry {
         json["subject"] = subject.into();
         json["version"] = version.number.into();
         json["id"] = version.id.into();
-        json["guid"] = version.schema.guid.to_text().into();
-        if version.is_deleted {
-            json["deleted"] = true.into();
-        }
+        json["schemaType"] = version.schema.content.schema_type.name().into();
+        json["deleted"] = version.is_deleted.into();
+
+        // A producer writes this GUID into records, whose consumers may call any node.
+        let schema = &version.schema;
+        let guid = if caller.is_upgrade_finalized() { schema.guid } else { schema.released_guid() };
+        json["guid"] = guid.to_text().into();
 
         let content = &version.schema.content;
         let format = match (content.schema_type, format) {
@@ -238,6 +194,8 @@ impl Registry {
         version: &Version,
         format: TextFormat,
     ) -> Result<String> {
+        let has_references = !version.schema.content.references.is_empty();
+        let _permit = if has_references { self.wait_to_resolve().await } else { None };
         let resolved = self.follower().read_memory(|state| state.resolve(subject, &version.schema));
         let resolved = resolved.ok_or_else(still_loading)??;
         if format == TextFormat::Resolved {
@@ -267,28 +225,70 @@ impl Registry {
     }
 }
 
-/// Finds the version for [`Registry::find_schema`]. It prefers one of `subject`, which matters only
-/// if the log gives the id two schemas. The message of `Forbidden` is a subject, for the audit log.
+/// Finds the version for [`Registry::find_version`].
+fn search_version(
+    state: &RegistryState,
+    caller: &Caller,
+    subject: &str,
+    number: Option<i32>,
+    deleted: Deleted,
+) -> Result<(String, Version)> {
+    let find = |name: String| {
+        let version = state.version(&name, number, deleted)?.clone();
+        Ok((name, version))
+    };
+    let found =
+        subjects_to_search(state, caller, subject).into_iter().map(find).find(Result::is_ok);
+    found.unwrap_or_else(|| find(subject.to_owned()))
+}
+
+/// Returns the subject that a client means when it requests an id for `subject`. Another registry
+/// counts ids per context, and its consumers name no context.
+fn owner_of_id(state: &RegistryState, id: i32, subject: &str) -> String {
+    let subject = alias_target(state, subject).unwrap_or_else(|| subject.to_owned());
+    let has_id = |name: &String| state.version_with_id(name, id).is_some();
+    if has_id(&subject) {
+        return subject;
+    }
+    namesakes(state, &subject).into_iter().find(has_id).unwrap_or(subject)
+}
+
+/// Finds the version for [`Registry::find_schema`]. It prefers the latest one of `subject`. The
+/// message of `Forbidden` is a subject, for the audit log.
 fn find_visible(
     state: &RegistryState,
     caller: &Caller,
     key: SchemaKey,
     subject: &str,
 ) -> Result<(String, Version)> {
-    let (ids, name) = match key {
-        SchemaKey::Id(id) => (vec![(context_of(subject).to_owned(), id)], id.to_string()),
+    let (owner, ids, name) = match key {
+        SchemaKey::Id(id) => {
+            let owner = owner_of_id(state, id, subject);
+            let ids = vec![(context_of(&owner).to_owned(), id)];
+            (owner, ids, id.to_string())
+        }
         SchemaKey::Guid(guid) => {
-            (state.ids_with_guid(Guid(guid)).cloned().collect(), Guid(guid).to_text())
+            (subject.to_owned(), state.ids_with_guid(Guid(guid)), Guid(guid).to_text())
         }
     };
-    let versions = || ids.iter().flat_map(|id| state.versions_with_id(id));
-    let Some((first_subject, _)) = versions().next() else {
+
+    // If the log gives an id two schemas, a GUID still names one of them.
+    let has_key = |version: &Version| match key {
+        SchemaKey::Id(_) => true,
+        SchemaKey::Guid(guid) => version.schema.has_guid(Guid(guid)),
+    };
+    let holders =
+        || ids.iter().flat_map(|id| state.versions_with_id(id)).filter(|(_, v)| has_key(v));
+    let Some((first_subject, _)) = holders().next() else {
         return Err(RefusalCode::NoSchema.because(format!("Schema {name} not found")));
     };
 
-    let is_ambiguous = ids.len() > 1 || state.conflicts().contains(&ids[0]);
-    let own = versions().take_while(|_| is_ambiguous).filter(|(name, _)| *name == subject);
-    let found = own.chain(versions()).find(|(name, _)| caller.may_describe(name));
+    let own_ids = ids.iter().filter(|(context, _)| context == context_of(&owner));
+    let own = own_ids.filter_map(|(_, id)| state.version_with_id(&owner, *id));
+    let own = own.filter(|version| has_key(version)).map(|version| (owner.as_str(), version));
+
+    let found = own.chain(holders()).find(|(name, _)| caller.may_describe(name));
     let (name, version) = found.ok_or_else(|| RefusalCode::Forbidden.because(first_subject))?;
-    Ok((name.to_owned(), version.clone()))
+    let latest = state.version_with_id(name, version.id).filter(|latest| has_key(latest));
+    Ok((name.to_owned(), latest.unwrap_or(version).clone()))
 }

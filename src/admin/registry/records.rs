@@ -3,7 +3,9 @@
 //! | `keytype` | the key also has | value |
 //! |---|---|---|
 //! | `SCHEMA` | `subject`, `version` | the schema, its `id`, and `deleted` |
-//! | `CONFIG`, `MODE` | `subject`, unless it is global | `compatibilityLevel`; `mode` |
+//! | `CONFIG`, `MODE` | `subject`, unless it is global | `compatibilityLevel` and more; `mode` |
+//! | `CONTEXT` | `tenant`, `context` | the same two |
+//! | `ASSOC` | a topic and a subject | their association. It is never written here |
 //! | `DELETE_SUBJECT` | `subject` | `version`, up to which all are soft-deleted |
 //! | `CLEAR_SUBJECT` | `subject` | forgets the soft-deleted versions. It is never written here |
 //! | `NOOP` | | `highest_id`, so that compaction frees no id |
@@ -18,8 +20,9 @@ use corelog_base::Offset;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::names::qualify;
-use super::schema::{Digest, Guid, Schema, SchemaContent, null_as_default};
+use super::names::{context_name, context_prefix, qualify};
+use super::scalars::null_as_default;
+use super::schema::{Digest, Guid, Schema, SchemaContent};
 
 /// What a record's key means, however it is spelled.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -27,6 +30,10 @@ pub(super) enum RecordKey {
     Version(String, i32),
     /// A setting of a subject or a context, or with an empty name of the whole registry.
     Setting(SettingKind, String),
+    /// The prefix of a context.
+    Context(String),
+    /// The whole key, as it is spelled.
+    Association(Vec<u8>),
     DeleteSubject(String),
     ClearSubject(String),
     /// A record that only corelog reads. The name is empty for the highest id.
@@ -49,8 +56,8 @@ pub(super) enum RecordValue {
         is_deleted: bool,
         schema: Box<Schema>,
     },
-    /// All fields of a setting, including those that only another registry uses.
-    Setting(Map<String, Value>),
+    /// All fields of a setting, a context or an association, also those of other registries.
+    Fields(Map<String, Value>),
     DeleteUpTo(i32),
     Clear,
     HighestId(i32),
@@ -75,6 +82,8 @@ struct KeyFields {
     #[serde(default, deserialize_with = "null_as_default")]
     subject: String,
     version: Option<i32>,
+    #[serde(default, deserialize_with = "null_as_default")]
+    context: String,
     /// The offset at which Redpanda has expected the record. At another offset it has lost a race.
     seq: Option<i64>,
 }
@@ -112,6 +121,14 @@ impl RecordKey {
                 )
                 .into();
             }
+            Self::Context(prefix) => {
+                let name = json!(context_name(prefix));
+                return format!(
+                    r#"{{"keytype":"CONTEXT","tenant":"default","context":{name},"magic":0}}"#
+                )
+                .into();
+            }
+            Self::Association(key) => return key.clone(),
             Self::Setting(SettingKind::Config, subject) => ("CONFIG", subject),
             Self::Setting(SettingKind::Mode, subject) => ("MODE", subject),
             Self::DeleteSubject(subject) => ("DELETE_SUBJECT", subject),
@@ -142,10 +159,15 @@ impl NewRecord {
         value["version"] = version.into();
         value["id"] = id.into();
         value["deleted"] = is_deleted.into();
-        if schema.guid != schema.content.plain_guid() {
-            value["md5"] = BASE64_STANDARD.encode(schema.guid.0).into();
+        if let Some(guid) = schema.stated_guid {
+            value["md5"] = BASE64_STANDARD.encode(guid.0).into();
         }
         Self::new(&RecordKey::Version(subject.to_owned(), version), &value)
+    }
+
+    pub(super) fn context(prefix: &str) -> Self {
+        let value = json!({ "tenant": "default", "context": context_name(prefix) });
+        Self::new(&RecordKey::Context(prefix.to_owned()), &value)
     }
 
     pub(super) fn highest_id(id: i32) -> Self {
@@ -182,6 +204,8 @@ pub(super) fn parse_record(
         "SCHEMA" => RecordKey::Version(subject, fields.version.ok_or_else(missing_version)?),
         "CONFIG" => RecordKey::Setting(SettingKind::Config, subject),
         "MODE" => RecordKey::Setting(SettingKind::Mode, subject),
+        "CONTEXT" => RecordKey::Context(context_prefix(&fields.context)),
+        "ASSOC" => RecordKey::Association(key.to_vec()),
         "DELETE_SUBJECT" => RecordKey::DeleteSubject(subject),
         "CLEAR_SUBJECT" => RecordKey::ClearSubject(subject),
         "NOOP" => RecordKey::Note(subject),
@@ -213,7 +237,9 @@ fn parse_value(key: &RecordKey, value: &[u8]) -> serde_json::Result<Option<Recor
                 schema: schema.into(),
             }
         }
-        RecordKey::Setting(..) => RecordValue::Setting(serde_json::from_slice(value)?),
+        RecordKey::Setting(..) | RecordKey::Context(_) | RecordKey::Association(_) => {
+            RecordValue::Fields(serde_json::from_slice(value)?)
+        }
         RecordKey::DeleteSubject(_) => {
             let fields: Map<String, Value> = serde_json::from_slice(value)?;
             let version = fields.get("version").ok_or_else(missing_version)?;

@@ -4,37 +4,37 @@ use std::sync::Arc;
 
 use corelog_cluster::AclOperation;
 use corelog_schema::Strictness;
-use serde::Deserialize;
 
 use super::compatibility::{Candidate, Decision};
+use super::config::check_settings_apply;
+use super::contexts::subjects_to_search;
 use super::error::{RefusalCode, RegistryError, Result};
+use super::inheritance::new_contract;
+use super::matching::{Requested, RequestedVersion, Search};
+use super::metadata::Metadata;
 use super::names::{check_name, context_of, is_context};
 use super::permissions::Caller;
 use super::records::{NewRecord, SettingKind};
 use super::schema::{Guid, Schema, SchemaContent};
 use super::service::Registry;
 use super::settings::{IMPORT, check_not_read_only, effective_value};
-use super::state::{Deleted, RegistryState, Version};
+use super::state::{Deleted, RegistryState, SchemaId, Version};
 use super::writer::{Change, WriteView};
 
 /// The highest id that can be imported. Higher ones are left for new schemas.
 const IMPORTED_ID_MAX: i32 = 2_000_000_000;
+/// The most bytes of a new version's metadata and rules. Inheritance could exceed any request.
+const CONTRACT_BYTES_MAX: usize = 1 << 20;
 
-/// The body of a request that has a schema.
-#[derive(Deserialize)]
-pub(super) struct SchemaRequest {
-    /// The id and the version to import. Clients send -1 for none, and 0 for no version.
-    id: Option<i32>,
-    version: Option<i32>,
-    #[serde(flatten)]
+/// A request to register a schema.
+pub(super) struct Registration {
+    /// Without a text, it stands for the latest version's schema with another contract.
     pub(super) content: SchemaContent,
-}
-
-/// The id and the version that a client has asked for.
-#[derive(Clone, Copy)]
-struct Requested {
-    id: Option<i32>,
-    version: Option<i32>,
+    pub(super) requested: Requested,
+    /// The GUID that an imported schema has had.
+    pub(super) guid: Option<Guid>,
+    /// Whether compatibility is left unchecked.
+    pub(super) is_forced: bool,
 }
 
 /// Returns a missing job from a function that returns a [`Decision`] inside a result.
@@ -48,19 +48,36 @@ macro_rules! decided {
 }
 
 impl Registry {
-    /// Finds the version of a subject that equals a schema.
+    /// Finds the version that equals a schema. Returns it with the subject that has it.
     pub(super) async fn look_up(
         &self,
         caller: &Caller,
         subject: &str,
         content: SchemaContent,
         deleted: Deleted,
-    ) -> Result<Version> {
+    ) -> Result<(String, Version)> {
         caller.require_describe(subject)?;
-        self.follower().read(|state| state.version(subject, None, deleted).map(drop)).await?;
+        let no_subject =
+            || RefusalCode::NoSubject.because(format!("Subject '{subject}' not found."));
+        let subjects = self.follower().read(|state| {
+            let mut subjects = subjects_to_search(state, caller, subject);
+            subjects.retain(|name| state.versions(name, deleted).next().is_some());
+            if subjects.is_empty() { Err(no_subject()) } else { Ok(subjects) }
+        });
 
-        let mut candidate = self.candidate(caller, subject, content).await?;
-        self.find_equal(caller, &mut candidate, deleted).await
+        for name in subjects.await? {
+            let search = async {
+                let mut candidate = self.candidate(caller, &name, content.clone()).await?;
+                self.find_equal(caller, &mut candidate, Search::LookUp(deleted)).await
+            };
+            match search.await {
+                Ok(version) => return Ok((name, version)),
+                Err(error) if name == subject || error.is_retriable() => return Err(error),
+                // The next context may have the schema, or its references.
+                Err(_) => {}
+            }
+        }
+        Err(no_subject())
     }
 
     /// Returns why a schema is incompatible with a version, or with the whole subject if `against`
@@ -78,11 +95,11 @@ impl Registry {
         loop {
             let decision = self.follower().read(|state| {
                 // A known schema would be registered without a check.
-                if against.is_none()
-                    && decided!(candidate.find_equal(state, Deleted::Hidden)).is_some()
-                {
+                let search = Search::Register(Requested::default());
+                if against.is_none() && decided!(search.find(state, &candidate)).is_some() {
                     return Ok(Ok(()));
                 }
+                check_settings_apply(state, subject)?;
                 decided!(candidate.validated(Strictness::New));
 
                 let only = match against
@@ -110,24 +127,24 @@ impl Registry {
         &self,
         caller: &Caller,
         subject: &str,
-        request: SchemaRequest,
+        request: Registration,
     ) -> Result<Version> {
         caller.require_describe(subject)?;
-        let requested = Requested {
-            id: request.id.filter(|id| *id > 0),
-            version: request.version.filter(|version| *version > 0),
-        };
+        let requested = request.requested;
 
-        let mut candidate = self.candidate(caller, subject, request.content).await?;
-        match self.find_equal(caller, &mut candidate, Deleted::Hidden).await {
-            Ok(known) if requested.matches(&known) => return Ok(known),
-            Err(error) if !error.is_miss() => return Err(error),
-            _ => {}
+        let content = self.complete_content(subject, &request).await?;
+        let mut candidate = self.candidate(caller, subject, content).await?;
+        match self.find_equal(caller, &mut candidate, Search::Register(requested)).await {
+            Err(error) if error.is_miss() => {}
+            known => return known,
         }
 
         caller.require(AclOperation::Write, subject)?;
         if requested.id.is_some() {
             caller.require_alter_cluster()?;
+        }
+        if request.is_forced {
+            caller.require_alter_settings(subject)?;
         }
         check_name(subject)?;
         if is_context(subject) {
@@ -140,8 +157,8 @@ impl Registry {
         loop {
             let decision = self.write(|view| {
                 let decision = match requested.id {
-                    Some(id) => decide_import(view, &candidate, id, requested.version)?,
-                    None => decide_registration(view, &candidate, requested)?,
+                    Some(id) => decide_import(view, &candidate, id, &request)?,
+                    None => decide_registration(view, &candidate, &request)?,
                 };
                 Ok(match decision {
                     Ok(Change { records, id, result }) => {
@@ -165,14 +182,42 @@ impl Registry {
         }
     }
 
+    /// Returns the schema of a request, with the latest version's text if it has none.
+    async fn complete_content(
+        &self,
+        subject: &str,
+        request: &Registration,
+    ) -> Result<SchemaContent> {
+        if request.has_text() || request.requested.id.is_some() {
+            return Ok(request.content.clone());
+        }
+
+        let latest = self.follower().read(|s| s.version(subject, None, Deleted::Hidden).cloned());
+        let latest = match latest.await {
+            Err(error) if error.is_miss() => return Err(empty_schema()),
+            latest => latest?,
+        };
+        let SchemaContent { metadata, rule_set, .. } = request.content.clone();
+        Ok(SchemaContent { metadata, rule_set, ..latest.schema.content.clone() })
+    }
+
     async fn candidate<'a>(
         &self,
         caller: &Caller,
         subject: &'a str,
         content: SchemaContent,
     ) -> Result<Candidate<'a>> {
+        if content.text.trim().is_empty() {
+            return Err(empty_schema());
+        }
+
+        // The jobs for stored versions hold their references too.
+        let has_references = |content: &SchemaContent| !content.references.is_empty();
+        let has_stored_references = self.follower().read_memory(|state| {
+            state.versions(subject, Deleted::Included).any(|v| has_references(&v.schema.content))
+        });
         let new = |state: &RegistryState| Candidate::new(state, caller, subject, content.clone());
-        if content.references.is_empty() {
+        if !has_references(&content) && has_stored_references == Some(false) {
             return new(&RegistryState::default());
         }
 
@@ -190,11 +235,11 @@ impl Registry {
         &self,
         caller: &Caller,
         candidate: &mut Candidate<'_>,
-        deleted: Deleted,
+        search: Search,
     ) -> Result<Version> {
         loop {
             let decision = self.follower().read(|state| {
-                let found = decided!(candidate.find_equal(state, deleted)).cloned();
+                let found = decided!(search.find(state, candidate)).cloned();
                 found.map(Ok).ok_or_else(|| RefusalCode::NoSchema.because("Schema not found"))
             });
             match decision.await? {
@@ -205,10 +250,9 @@ impl Registry {
     }
 }
 
-impl Requested {
-    fn matches(self, version: &Version) -> bool {
-        self.id.is_none_or(|id| id == version.id)
-            && self.version.is_none_or(|n| n == version.number)
+impl Registration {
+    fn has_text(&self) -> bool {
+        !self.content.text.trim().is_empty()
     }
 }
 
@@ -216,11 +260,10 @@ impl Requested {
 fn decide_registration(
     view: &WriteView<'_>,
     candidate: &Candidate<'_>,
-    requested: Requested,
+    request: &Registration,
 ) -> Result<Decision<Change<Version>>> {
     let (state, subject) = (view.state, candidate.subject);
-    let known = decided!(candidate.find_equal(state, Deleted::Hidden));
-    if let Some(known) = known.filter(|known| requested.matches(known)) {
+    if let Some(known) = decided!(Search::Register(request.requested).find(state, candidate)) {
         return Ok(Ok(Change::new(Vec::new(), known.clone())));
     }
 
@@ -230,25 +273,28 @@ fn decide_registration(
             format!("Subject '{subject}' is in the mode IMPORT, so a schema needs its id.");
         return Err(RefusalCode::NotPermitted.because(message));
     }
+    check_settings_apply(state, subject)?;
     let number = next_version(state, subject)?;
-    if requested.version.is_some_and(|version| version != number) {
-        return Err(RefusalCode::InvalidSchema.because(format!("the next version is {number}")));
-    }
 
-    let earlier = decided!(candidate.find_equal(state, Deleted::Included));
+    let earlier = decided!(candidate.find_equal(state, Deleted::Included, |_| true));
     decided!(candidate.validated(if earlier.is_some() {
         Strictness::Stored
     } else {
         Strictness::New
     }));
-    decided!(candidate.check_compatible(state, None)?);
+    let mut content = new_content(state, candidate, request, number)?;
+    if !request.is_forced {
+        decided!(candidate.check_compatible(state, None)?);
+    }
     candidate.check_references(state)?;
 
-    // A soft-deleted version gets its id back, unless it has other references or lacks a contract.
-    let earlier_content = earlier.map(|earlier| &earlier.schema.content);
-    let reused = earlier_content.filter(|earlier| earlier.has_references_of(candidate.content()));
-    let mut content = reused.unwrap_or(candidate.content()).clone();
-    inherit_contract(state, subject, &mut content);
+    // A soft-deleted version gets its id back, unless it has other references or another contract.
+    let contract_key = Schema::new(content.clone(), None).contract_key;
+    let has_contract = |version: &Version| version.schema.contract_key == contract_key;
+    let earlier = decided!(candidate.find_equal(state, Deleted::Included, has_contract));
+    if let Some(earlier) = earlier.filter(|v| v.schema.content.has_references_of(&content)) {
+        content = earlier.schema.content.clone();
+    }
 
     let schema = schema_to_store(state, subject, content);
     let is_same = |earlier: &&Version| earlier.schema.digest == schema.digest;
@@ -261,12 +307,49 @@ fn decide_registration(
     add_version(state, subject, version, id.max(state.highest_id())).map(Ok)
 }
 
+/// Returns a candidate's schema with the contract that it gets as the version `number`.
+///
+/// # Errors
+/// If the request was made for another state of the subject, or the contract can't be stored.
+fn new_content(
+    state: &RegistryState,
+    candidate: &Candidate<'_>,
+    request: &Registration,
+    number: i32,
+) -> Result<SchemaContent> {
+    let (subject, version) = (candidate.subject, request.requested.version);
+    if matches!(version, RequestedVersion::Number(wanted) if wanted != number) {
+        return Err(RefusalCode::InvalidSchema.because(format!("the next version is {number}")));
+    }
+
+    let sent = candidate.content();
+    let latest = state.versions(subject, Deleted::Hidden).next_back().map(|v| &v.schema.content);
+    let is_latest = latest.is_some_and(|l| l.text == sent.text && l.has_references_of(sent));
+    if !request.has_text() && !is_latest {
+        return Err(RefusalCode::InvalidSchema.because("the latest version has changed: try again"));
+    }
+
+    let mut content = candidate.canonical_content();
+    let mut contract = new_contract(state, subject, &content)?;
+    if version != RequestedVersion::Any || contract.metadata.iter().any(Metadata::has_version) {
+        contract.metadata.get_or_insert_default().set_version(number);
+    }
+    content.set_contract(&contract);
+
+    if content.metadata.text_bytes() + content.rule_set.text_bytes() > CONTRACT_BYTES_MAX {
+        return Err(RefusalCode::TooLarge.because(format!(
+            "with all that they inherit, metadata and rules may have {CONTRACT_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(content)
+}
+
 /// Decides on a registration with the caller's id, which skips the check of compatibility.
 fn decide_import(
     view: &WriteView<'_>,
     candidate: &Candidate<'_>,
     id: i32,
-    number: Option<i32>,
+    request: &Registration,
 ) -> Result<Decision<Change<Version>>> {
     let (state, subject) = (view.state, candidate.subject);
     let refuse = |message: String| Err(RefusalCode::NotPermitted.because(message));
@@ -279,12 +362,31 @@ fn decide_import(
         return refuse(format!("An imported id is at most {IMPORTED_ID_MAX}."));
     }
 
-    let schema = schema_to_store(state, subject, candidate.content().clone());
     let key = (context_of(subject).to_owned(), id);
-    if state.meaning_of_id(&key).is_some_and(|meaning| meaning != state.meaning(subject, &schema)) {
+    let to_store = |content: SchemaContent| {
+        let schema = Arc::new(Schema::new(content, None));
+        let stored = stored_schema(state, &key, &schema);
+        stored.unwrap_or_else(|| new_schema(state, subject, &schema, request.guid))
+    };
+    let known_meaning = state.meaning_of_id(&key);
+    let is_other = |schema: &Arc<Schema>| {
+        known_meaning.is_some_and(|known| known != state.meaning(subject, schema))
+    };
+
+    // An import keeps its text, and so its GUID, unless the id was given to its canonical spelling.
+    let mut schema = to_store(candidate.content().clone());
+    if is_other(&schema) {
+        decided!(candidate.validated(Strictness::Stored));
+        schema = to_store(candidate.canonical_content());
+    }
+    if is_other(&schema) {
         return refuse(format!("The id {id} names another schema, or did before it was deleted."));
     }
 
+    let number = match request.requested.version {
+        RequestedVersion::Number(number) => Some(number),
+        RequestedVersion::Any | RequestedVersion::Latest => None,
+    };
     let mut own = state.versions(subject, Deleted::Included);
     let existing = match number {
         Some(number) => own.find(|version| version.number == number),
@@ -323,10 +425,13 @@ fn add_version(
     state.check_room(version.schema.bytes())?;
 
     let Version { number, id, .. } = version;
-    let records = vec![
-        NewRecord::version(subject, number, id, &version.schema, false),
-        NewRecord::highest_id(highest_id),
-    ];
+    let context = context_of(subject);
+    let mut records = Vec::new();
+    if !context.is_empty() && !state.has_context_record(context) {
+        records.push(NewRecord::context(context));
+    }
+    records.push(NewRecord::version(subject, number, id, &version.schema, false));
+    records.push(NewRecord::highest_id(highest_id));
     Ok(Change { records, id, result: version })
 }
 
@@ -345,35 +450,39 @@ fn next_version(state: &RegistryState, subject: &str) -> Result<i32> {
         .ok_or_else(|| RefusalCode::InvalidVersion.because("all versions are used up"))
 }
 
-/// Gives a schema the metadata and the rules of the latest version, where it has none. Otherwise
-/// clients would stop encrypting fields.
-fn inherit_contract(state: &RegistryState, subject: &str, content: &mut SchemaContent) {
-    let Some(latest) = state.versions(subject, Deleted::Hidden).next_back() else {
-        return;
-    };
-    if content.metadata.is_absent() {
-        content.metadata = latest.schema.content.metadata.clone();
-    }
-    if content.rule_set.is_absent() {
-        content.rule_set = latest.schema.content.rule_set.clone();
-    }
+fn empty_schema() -> RegistryError {
+    RefusalCode::InvalidSchema.because("the schema is empty")
 }
 
-/// Returns the stored schema with this content, or else a new one whose GUID has never meant
-/// anything else. The plain GUID covers neither the type, nor the contract, nor what the references
-/// name, and MD5 has known collisions.
+/// Returns the stored schema with this content, or else a new one.
 fn schema_to_store(state: &RegistryState, subject: &str, content: SchemaContent) -> Arc<Schema> {
-    let plain = Arc::new(Schema::new(content, None));
-    let stored_id = state.id_of(context_of(subject), &plain.digest);
-    let mut stored = stored_id.iter().flat_map(|id| state.versions_with_id(id));
-    if let Some((_, version)) = stored.find(|(_, version)| version.schema.digest == plain.digest) {
-        return version.schema.clone();
-    }
+    let schema = Arc::new(Schema::new(content, None));
+    let stored_id = state.id_of(context_of(subject), &schema.digest);
+    let stored = stored_id.and_then(|id| stored_schema(state, &id, &schema));
+    stored.unwrap_or_else(|| new_schema(state, subject, &schema, None))
+}
 
-    let meaning = state.meaning(subject, &plain);
-    let is_taken = state.meaning_of_guid(plain.guid).is_some_and(|other| other != meaning);
-    if !is_taken && !plain.content.has_contract() {
-        return plain;
-    }
-    Arc::new(Schema::new(plain.content.clone(), Some(Guid::from_digest(&meaning))))
+/// Returns the schema that has an id, if it equals `schema`.
+fn stored_schema(state: &RegistryState, id: &SchemaId, schema: &Schema) -> Option<Arc<Schema>> {
+    let mut stored = state.versions_with_id(id).map(|(_, version)| &version.schema);
+    stored.find(|stored| stored.digest == schema.digest).cloned()
+}
+
+/// Returns a schema with the first GUID that has never meant anything else: the `wanted` one, or
+/// Confluent's. That covers neither the type nor what the references name, and MD5 has known
+/// collisions.
+fn new_schema(
+    state: &RegistryState,
+    subject: &str,
+    schema: &Arc<Schema>,
+    wanted: Option<Guid>,
+) -> Arc<Schema> {
+    let meaning = state.meaning(subject, schema);
+    let is_free = |guid: &Guid| state.meaning_of_guid(*guid).is_none_or(|other| other == meaning);
+    let free = wanted.into_iter().chain([schema.guid]).find(is_free);
+    let guid = free.unwrap_or_else(|| Guid::from_digest(&meaning));
+
+    // Version 0.6 takes the plain GUID, unless the record states another one.
+    let is_implied = guid == schema.guid && schema.second_guid.is_none();
+    Arc::new(Schema::new(schema.content.clone(), (!is_implied).then_some(guid)))
 }

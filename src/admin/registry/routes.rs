@@ -2,102 +2,23 @@
 
 use corelog_schema::{SchemaKey, SchemaType};
 use percent_encoding::percent_decode_str;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::deletion::Deletion;
-use super::error::{RefusalCode, Result};
-use super::names::qualify;
-use super::permissions::Caller;
-use super::reads::ListFilter;
+use super::error::{RefusalCode, RegistryError, Result};
+use super::names::{ALL_CONTEXTS, context_name, context_prefix};
 use super::records::SettingKind;
-use super::registration::SchemaRequest;
+use super::request::ApiRequest;
 use super::schema::Guid;
 use super::service::Registry;
-use super::state::Deleted;
-
-/// The number of schemas in a list whose request has no `limit`.
-const LISTED_SCHEMAS_DEFAULT: usize = 1000;
-/// The most values in a request's JSON. Each may take 640 bytes while the body is parsed.
-const BODY_VALUES_MAX: usize = 10_000;
-
-/// A request that was authenticated and read.
-pub(super) struct ApiRequest<'a> {
-    pub(super) caller: Caller,
-    pub(super) method: &'a str,
-    /// The query string, still percent-encoded.
-    pub(super) query: &'a str,
-    pub(super) body: &'a [u8],
-    /// The prefix of the context that the path has named, or else empty.
-    pub(super) context: String,
-}
+use super::settings::Inherited;
+use super::state::{Deleted, RegistryState, Version, qualified_references};
 
 /// The body of a successful response.
 pub(super) enum ApiResponse {
     Json(Value),
     /// A schema's bare text.
     Schema(String),
-}
-
-impl ApiRequest<'_> {
-    /// Returns a parameter of the query. A missing one is empty.
-    fn parameter(&self, name: &str) -> String {
-        let mut pairs = form_urlencoded::parse(self.query.as_bytes());
-        pairs.find(|(key, _)| key == name).map(|(_, value)| value.into_owned()).unwrap_or_default()
-    }
-
-    fn flag(&self, name: &str) -> bool {
-        self.parameter(name).eq_ignore_ascii_case("true")
-    }
-
-    fn deleted(&self) -> Deleted {
-        if self.flag("deleted") { Deleted::Included } else { Deleted::Hidden }
-    }
-
-    fn deletion(&self) -> Deletion {
-        if self.flag("permanent") { Deletion::Permanent } else { Deletion::Soft }
-    }
-
-    fn subject(&self, name: &str) -> String {
-        qualify(name, &self.context)
-    }
-
-    /// Returns the conditions of a list. A negative limit means the default.
-    fn filter(&self, default_limit: usize) -> ListFilter {
-        let prefix = self.parameter("subjectPrefix");
-        ListFilter {
-            subject_prefix: self.subject(prefix.trim_start_matches(":*:")),
-            deleted: self.deleted(),
-            offset: self.parameter("offset").parse().unwrap_or(0),
-            limit: self
-                .parameter("limit")
-                .parse()
-                .ok()
-                .filter(|limit| *limit > 0)
-                .unwrap_or(default_limit),
-        }
-    }
-
-    /// Parses the body. One that is JSON of the wrong shape gets the code `invalid`.
-    fn json<T: DeserializeOwned>(&self, invalid: RefusalCode) -> Result<T> {
-        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(self.body);
-        if count_json_values(body) > BODY_VALUES_MAX {
-            let message =
-                format!("a request has at most {BODY_VALUES_MAX} JSON values beside its schema");
-            return Err(RefusalCode::TooLarge.because(message));
-        }
-
-        serde_json::from_slice(body).map_err(|error| {
-            let code = if error.is_data() { invalid } else { RefusalCode::BadRequest };
-            code.because(super::checker::shorten(&format!(
-                "the request's body is invalid: {error}"
-            )))
-        })
-    }
-
-    fn schema(&self) -> Result<SchemaRequest> {
-        self.json(RefusalCode::InvalidSchema)
-    }
+    NoContent,
 }
 
 impl Registry {
@@ -116,18 +37,22 @@ impl Registry {
         let segments = Vec::from_iter(segments.iter().map(String::as_str));
         let mut segments = &segments[..];
         if let ["contexts", name, rest @ ..] = segments {
-            request.context = format!(":.{}:", name.trim_matches(':').trim_start_matches('.'));
+            request.context = context_prefix(name);
             segments = rest;
         }
 
         let (request, caller) = (&request, &request.caller);
-        let all = request.filter(usize::MAX);
         let json = match (request.method, segments) {
             (_, ["subjects", subject, rest @ ..]) => {
-                return self.route_subject(request, &request.subject(subject), rest).await;
+                let subject = self.follow_alias(caller, request.subject(subject)).await?;
+                return self.route_subject(request, &subject, rest).await;
             }
             ("GET", ["schemas", "ids", id, rest @ ..]) => {
                 return self.route_id(request, id, rest).await;
+            }
+            ("DELETE", []) if !request.context.is_empty() => {
+                self.delete_context(caller, &request.subject("")).await?;
+                return Ok(ApiResponse::NoContent);
             }
             (_, ["config", scope @ ..]) => {
                 self.route_setting(request, SettingKind::Config, scope).await?
@@ -136,23 +61,11 @@ impl Registry {
                 self.route_setting(request, SettingKind::Mode, scope).await?
             }
             ("POST", ["compatibility", "subjects", subject, "versions", rest @ ..]) => {
-                self.route_check(request, &request.subject(subject), rest).await?
+                let subject = self.follow_alias(caller, request.subject(subject)).await?;
+                self.route_check(request, &subject, rest).await?
             }
             ("GET" | "POST", []) => json!({}),
-            ("GET", ["subjects"]) => json!(self.list_subjects(caller, &all).await?),
-            ("GET", ["contexts"]) => json!(self.list_contexts(caller, &all).await?),
-            ("GET", ["schemas"]) => {
-                let filter = request.filter(LISTED_SCHEMAS_DEFAULT);
-                self.list_schemas(caller, &filter, request.flag("latestOnly")).await?.into()
-            }
-            ("GET", ["schemas", "types"]) => json!(SchemaType::ALL),
-            ("GET", ["schemas", "guids", guid]) => {
-                let guid = Guid::parse(guid)
-                    .ok_or_else(|| RefusalCode::NoSchema.because("Schema not found"))?;
-                self.schema_json(request, SchemaKey::Guid(guid.0)).await?
-            }
-            // New serializers ask which subject a topic is tied to. None is.
-            ("GET", ["associations", "resources", ..]) => json!([]),
+            ("GET", path) => self.route_read(request, path).await?,
             (_, ["subjects" | "contexts" | "schemas" | "compatibility"]) => {
                 return Err(wrong_method());
             }
@@ -161,25 +74,80 @@ impl Registry {
         Ok(ApiResponse::Json(json))
     }
 
-    /// Serves `/subjects/SUBJECT/…`.
+    /// Serves the reads that name neither a subject nor an id.
+    async fn route_read(&self, request: &ApiRequest<'_>, path: &[&str]) -> Result<Value> {
+        let caller = &request.caller;
+        Ok(match path {
+            ["subjects"] => {
+                let prefix = request.subject_prefix(ALL_CONTEXTS);
+                json!(self.list_subjects(caller, &prefix, request.listed(), request.page()?).await?)
+            }
+            ["contexts"] => {
+                let prefix = request.parameter("contextPrefix");
+                let contexts = self.list_contexts(caller).await?;
+                json!(request.page()?.select(contexts.iter().filter(|c| c.starts_with(&prefix))))
+            }
+            ["schemas"] => {
+                self.list_schemas(caller, &request.schema_filter()?, request.page()?).await?.into()
+            }
+            ["schemas", "types"] => json!(SchemaType::ALL),
+            ["schemas", "guids", guid] => {
+                let key = SchemaKey::Guid(Guid::parse(guid).ok_or_else(no_schema)?.0);
+                without(self.schema_json(request, key).await?, &["subject", "version"])
+            }
+            ["schemas", "guids", guid, "ids"] => {
+                let ids = match Guid::parse(guid) {
+                    Some(guid) => self.ids_with_guid(caller, guid).await?,
+                    None => Vec::new(),
+                };
+                let to_json = |(prefix, id): (String, i32)| json!({ "context": context_name(&prefix), "id": id });
+                ids.into_iter().map(to_json).collect()
+            }
+            ["associations", "subjects", subject] => {
+                let subject = request.subject(subject);
+                self.list_associations(request, &[("subject", subject.as_str())]).await?
+            }
+            ["associations", "resources", id] => {
+                self.list_associations(request, &[("resourceId", *id)]).await?
+            }
+            ["associations", "resources", namespace, name] => {
+                let fields = [("resourceNamespace", *namespace), ("resourceName", *name)];
+                self.list_associations(request, &fields).await?
+            }
+            ["v1", "metadata", "id"] => {
+                let cluster = caller.image.cluster_id().map(|id| id.to_string());
+                let clusters = json!({ "kafka-cluster": cluster, "schema-registry-cluster": "schema-registry" });
+                json!({ "scope": { "path": [], "clusters": clusters } })
+            }
+            ["v1", "metadata", "version"] => {
+                json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "corelog" })
+            }
+            ["v1", "metadata", "deployment"] => json!({ "attributes": [] }),
+            _ => return Err(no_route()),
+        })
+    }
+
+    /// Serves `/subjects/SUBJECT/…`. The caller may see the subject.
     async fn route_subject(
         &self,
         request: &ApiRequest<'_>,
         subject: &str,
         path: &[&str],
     ) -> Result<ApiResponse> {
-        let caller = &request.caller;
-        caller.require_describe(subject)?;
-        let (deleted, format) = (request.deleted(), request.parameter("format"));
-        let all = request.filter(usize::MAX);
-
+        let (caller, deleted) = (&request.caller, request.deleted());
         let json = match (request.method, path) {
             ("POST", []) => {
-                let version =
-                    self.look_up(caller, subject, request.schema()?.content, deleted).await?;
-                self.version_json(caller, subject, &version, &format).await?
+                let (subject, version) =
+                    self.look_up(caller, subject, request.schema()?, deleted).await?;
+                self.describe(request, &subject, &version).await?
             }
-            ("POST", ["versions"]) => self.route_registration(request, subject).await?,
+            ("POST", ["versions"]) => {
+                // A refusal of the format must not follow a change.
+                let format = request.format()?;
+                let version = self.register(caller, subject, request.registration()?).await?;
+                let json = self.version_json(caller, subject, &version, &format).await?;
+                without(json, &["subject", "deleted"])
+            }
             ("DELETE", []) => {
                 json!(self.delete_subject(caller, subject, request.deletion()).await?)
             }
@@ -188,48 +156,32 @@ impl Registry {
                 json!(self.delete_version(caller, subject, number, request.deletion()).await?)
             }
             ("GET", ["versions"]) => {
-                let numbers = self.follower().read(|state| {
-                    state.version(subject, None, deleted)?;
-                    Ok(all.page(state.versions(subject, deleted).map(|version| version.number)))
-                });
+                let numbers = self.follower().read(|state| list_versions(state, request, subject));
                 json!(numbers.await?)
+            }
+            ("GET", ["metadata"]) => {
+                let properties = request.parameters("key").into_iter();
+                let properties = Vec::from_iter(properties.zip(request.parameters("value")));
+                let version = self.latest_with_properties(subject, &properties, deleted).await?;
+                self.describe(request, subject, &version).await?
             }
             ("GET", ["versions", number, "referencedby"]) => {
                 let ids = self.referrers(caller, subject, parse_version(number)?, deleted).await?;
-                json!(all.page(ids.into_iter()))
+                json!(request.page()?.select(ids))
             }
             ("GET", ["versions", number] | ["versions", number, "schema"]) => {
-                let number = parse_version(number)?;
-                let version =
-                    self.follower().read(|state| state.version(subject, number, deleted).cloned());
-                let json = self.version_json(caller, subject, &version.await?, &format).await?;
+                let (subject, version) =
+                    self.find_version(caller, subject, parse_version(number)?, deleted).await?;
+                let json = self.describe(request, &subject, &version).await?;
                 if path.len() == 3 {
                     return Ok(bare_schema(&json));
                 }
                 json
             }
-            (_, [] | ["versions"] | ["versions", _]) => return Err(wrong_method()),
+            (_, [] | ["versions" | "metadata"] | ["versions", _]) => return Err(wrong_method()),
             _ => return Err(no_route()),
         };
         Ok(ApiResponse::Json(json))
-    }
-
-    /// Serves a registration. The response has the schema only if that has inherited a contract,
-    /// because clients cache it in place of their own.
-    async fn route_registration(&self, request: &ApiRequest<'_>, subject: &str) -> Result<Value> {
-        let body = request.schema()?;
-        let contract = (body.content.metadata.is_absent(), body.content.rule_set.is_absent());
-        let version = self.register(&request.caller, subject, body).await?;
-
-        let stored = &version.schema.content;
-        if contract != (stored.metadata.is_absent(), stored.rule_set.is_absent()) {
-            return self
-                .version_json(&request.caller, subject, &version, &request.parameter("format"))
-                .await;
-        }
-        Ok(
-            json!({ "id": version.id, "version": version.number, "guid": version.schema.guid.to_text() }),
-        )
     }
 
     /// Serves `/schemas/ids/ID/…`.
@@ -239,9 +191,15 @@ impl Registry {
         id: &str,
         path: &[&str],
     ) -> Result<ApiResponse> {
-        let id = id.parse().map_err(|_| RefusalCode::NoSchema.because("Schema not found"))?;
+        let id = id.parse().map_err(|_| no_schema())?;
         let list = match path {
-            [] => return self.schema_json(request, SchemaKey::Id(id)).await.map(ApiResponse::Json),
+            [] => {
+                let mut json = self.schema_json(request, SchemaKey::Id(id)).await?;
+                if request.flag("fetchMaxId") {
+                    json["maxId"] = self.follower().read(|s| Ok(s.highest_id())).await?.into();
+                }
+                return Ok(ApiResponse::Json(json));
+            }
             ["schema"] => {
                 return Ok(bare_schema(&self.schema_json(request, SchemaKey::Id(id)).await?));
             }
@@ -258,19 +216,31 @@ impl Registry {
         };
         let mut items = Vec::from_iter(versions.into_iter().map(to_json));
         items.dedup();
-        Ok(ApiResponse::Json(request.filter(usize::MAX).page(items.into_iter()).into()))
+        Ok(ApiResponse::Json(request.page()?.select(items).into()))
     }
 
-    /// Returns the schema that an id or a GUID names, without what belongs to one of its versions.
+    /// Returns the schema that an id or a GUID names, as one of its versions.
     async fn schema_json(&self, request: &ApiRequest<'_>, key: SchemaKey) -> Result<Value> {
-        let caller = &request.caller;
         let subject = request.subject(&request.parameter("subject"));
-        let (subject, version) = self.find_schema(caller, key, &subject).await?;
+        let (subject, version) = self.find_schema(&request.caller, key, &subject).await?;
+        self.describe(request, &subject, &version).await
+    }
 
+    /// Returns a version in the form that the request's parameters select.
+    async fn describe(
+        &self,
+        request: &ApiRequest<'_>,
+        subject: &str,
+        version: &Version,
+    ) -> Result<Value> {
+        request.refuse_parameters(&["findTags"])?;
         let mut json =
-            self.version_json(caller, &subject, &version, &request.parameter("format")).await?;
-        if let Some(fields) = json.as_object_mut() {
-            fields.retain(|name, _| !matches!(name.as_str(), "subject" | "version" | "deleted"));
+            self.version_json(&request.caller, subject, version, &request.format()?).await?;
+
+        if let Some(references) = json.get_mut("references")
+            && request.parameter("referenceFormat") == "qualified"
+        {
+            *references = json!(Vec::from_iter(qualified_references(subject, &version.schema)));
         }
         Ok(json)
     }
@@ -282,17 +252,21 @@ impl Registry {
         subject: &str,
         path: &[&str],
     ) -> Result<Value> {
-        request.caller.require_describe(subject)?;
         let against = match path {
             [] => None,
             [number] => Some(parse_version(number)?),
             _ => return Err(no_route()),
         };
-        let reasons =
-            self.check(&request.caller, subject, request.schema()?.content, against).await?;
+        let is_verbose = request.flag("verbose");
+        let reasons = match self.check(&request.caller, subject, request.schema()?, against).await {
+            Err(error) if is_verbose && error.code == RefusalCode::InvalidSchema => {
+                vec![error.message]
+            }
+            reasons => reasons?,
+        };
 
         let mut json = json!({ "is_compatible": reasons.is_empty() });
-        if request.flag("verbose") {
+        if is_verbose {
             json["messages"] = reasons.into();
         }
         Ok(json)
@@ -314,12 +288,17 @@ impl Registry {
         let caller = &request.caller;
         match request.method {
             "GET" => {
-                let inherits = path.is_empty() || request.flag("defaultToGlobal");
-                self.get_setting(caller, kind, &scope, inherits).await
+                let names_context = path.is_empty() && !scope.is_empty();
+                let inherits = names_context || request.flag("defaultToGlobal");
+                let inherited = if inherits { Inherited::Included } else { Inherited::Hidden };
+                self.get_setting(caller, kind, &scope, inherited).await
             }
             "PUT" => {
-                let value = kind.parse_request(&request.json(RefusalCode::BadRequest)?)?;
-                self.put_setting(caller, kind, &scope, value, request.flag("force")).await
+                let change = kind.parse_request(request.json(RefusalCode::BadRequest)?)?;
+                self.put_setting(caller, &scope, &change, request.flag("force")).await
+            }
+            "DELETE" if kind == SettingKind::Mode && request.flag("recursive") => {
+                self.delete_modes(caller, &scope).await
             }
             "DELETE" => self.delete_setting(caller, kind, &scope).await,
             _ => Err(wrong_method()),
@@ -327,20 +306,25 @@ impl Registry {
     }
 }
 
-/// Counts the values in JSON without parsing it, by the brackets and commas outside of strings.
-fn count_json_values(json: &[u8]) -> usize {
-    let mut count = 0;
-    let mut is_in_string = false;
-    let mut bytes = json.iter();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => drop(bytes.next()),
-            b'"' => is_in_string = !is_in_string,
-            b'{' | b'[' | b',' if !is_in_string => count += 1,
-            _ => {}
-        }
+/// Returns the numbers for `/subjects/SUBJECT/versions`.
+fn list_versions(
+    state: &RegistryState,
+    request: &ApiRequest<'_>,
+    subject: &str,
+) -> Result<Vec<i32>> {
+    let listed = request.listed();
+    state.version(
+        subject,
+        None,
+        if listed == Deleted::Only { Deleted::Included } else { listed },
+    )?;
+
+    let page = request.page()?;
+    if request.flag("deletedAsNegative") {
+        let signed = |v: &Version| if v.is_deleted { v.number.saturating_neg() } else { v.number };
+        return Ok(page.select(state.versions(subject, Deleted::Included).map(signed)));
     }
-    count
+    Ok(page.select(state.versions(subject, listed).map(|version| version.number)))
 }
 
 /// Parses a version in a path. Returns `None` for the latest.
@@ -356,14 +340,25 @@ fn parse_version(text: &str) -> Result<Option<i32>> {
     }
 }
 
+fn without(mut json: Value, names: &[&str]) -> Value {
+    if let Some(fields) = json.as_object_mut() {
+        fields.retain(|name, _| !names.contains(&name.as_str()));
+    }
+    json
+}
+
 fn bare_schema(version: &Value) -> ApiResponse {
     ApiResponse::Schema(version["schema"].as_str().unwrap_or_default().to_owned())
 }
 
-fn no_route() -> super::error::RegistryError {
+fn no_schema() -> RegistryError {
+    RefusalCode::NoSchema.because("Schema not found")
+}
+
+fn no_route() -> RegistryError {
     RefusalCode::NoRoute.because("the schema registry has no such route")
 }
 
-fn wrong_method() -> super::error::RegistryError {
+fn wrong_method() -> RegistryError {
     RefusalCode::WrongMethod.because("this route doesn't take this method")
 }

@@ -6,10 +6,14 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use corelog_schema::{Import, SchemaSource, SchemaType};
 use md5::Digest as _;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use sha2::Digest as _;
 
-use super::contract::ContractPart;
+use super::contract::{Contract, ContractKey, ContractPart};
+use super::metadata::Metadata;
+use super::rules::RuleSet;
+use super::scalars::null_as_default;
 
 /// A SHA-256 hash. Schemas with equal digests count as equal.
 pub(super) type Digest = [u8; 32];
@@ -43,7 +47,14 @@ pub(super) struct Reference {
 pub(super) struct Schema {
     pub(super) content: SchemaContent,
     pub(super) digest: Digest,
+    /// The GUID in responses: the stated one, or else Confluent's.
     pub(super) guid: Guid,
+    /// The GUID in its record, if that has one.
+    pub(super) stated_guid: Option<Guid>,
+    /// Another GUID that records may carry for a schema with a contract. Beside a stated GUID it is
+    /// Confluent's. Otherwise it is the plain one, which version 0.6 has answered.
+    pub(super) second_guid: Option<Guid>,
+    pub(super) contract_key: ContractKey,
     /// The digest of the normal form, once the child process has been asked. `None` inside if the
     /// schema can't be parsed.
     pub(super) normal_form: OnceLock<Option<Digest>>,
@@ -67,12 +78,19 @@ impl SchemaContent {
         self.metadata.digest().is_some() || self.rule_set.digest().is_some()
     }
 
-    /// Returns whether `stored` has the metadata and the rules that this schema states, if any.
-    pub(super) fn accepts_contract_of(&self, stored: &Self) -> bool {
-        let accepts = |own: &ContractPart, other: &ContractPart| {
-            own.is_absent() || own.digest() == other.digest()
-        };
-        accepts(&self.metadata, &stored.metadata) && accepts(&self.rule_set, &stored.rule_set)
+    pub(super) fn set_contract(&mut self, contract: &Contract) {
+        self.metadata = ContractPart::new(&json!(contract.metadata));
+        self.rule_set = ContractPart::new(&json!(contract.rule_set));
+    }
+
+    /// Returns the metadata, unless it is absent or malformed.
+    pub(super) fn parsed_metadata(&self) -> Option<Metadata> {
+        self.metadata.parse().ok()?
+    }
+
+    /// Returns the rules, unless they are absent or malformed.
+    pub(super) fn parsed_rules(&self) -> Option<RuleSet> {
+        self.rule_set.parse().ok()?
     }
 
     /// Returns whether both have the same references, in any order.
@@ -85,8 +103,12 @@ impl SchemaContent {
         sorted(self) == sorted(other)
     }
 
-    /// Returns the GUID that Confluent gives to this text with these references.
+    /// Returns the GUID that Confluent gives to this text with these references, and no contract.
     pub(super) fn plain_guid(&self) -> Guid {
+        self.guid_with(&Contract::default())
+    }
+
+    fn guid_with(&self, contract: &Contract) -> Guid {
         let mut hash = md5::Md5::new();
         hash.update(&self.text);
         for reference in &self.references {
@@ -94,6 +116,7 @@ impl SchemaContent {
             hash.update(&reference.subject);
             hash.update(reference.version.to_be_bytes());
         }
+        contract.hash(&mut hash);
         Guid(hash.finalize().into())
     }
 
@@ -111,14 +134,39 @@ impl SchemaContent {
 }
 
 impl Schema {
-    /// Wraps a schema. `guid` is the one in its record, if that has one.
-    pub(super) fn new(content: SchemaContent, guid: Option<Guid>) -> Self {
+    /// Wraps a schema. `stated_guid` is the one in its record, if that has one.
+    pub(super) fn new(content: SchemaContent, stated_guid: Option<Guid>) -> Self {
+        let parts = [&content.metadata, &content.rule_set];
+        let contract = Contract::parse(&content.metadata, &content.rule_set).ok();
+        let confluent_guid = contract.as_ref().map(|contract| content.guid_with(contract));
+        let guid = stated_guid.or(confluent_guid).unwrap_or_else(|| content.plain_guid());
+
+        let second_guid = match stated_guid {
+            _ if parts.iter().all(|part| part.is_absent()) => None,
+            Some(_) => confluent_guid,
+            None => Some(content.plain_guid()),
+        };
+        let contract_key =
+            contract.map_or_else(|| ContractKey::of_malformed(parts), Contract::into_key);
+
         Self {
             digest: content.digest(),
-            guid: guid.unwrap_or_else(|| content.plain_guid()),
+            guid,
+            stated_guid,
+            second_guid: second_guid.filter(|second| *second != guid),
+            contract_key,
             content,
             normal_form: OnceLock::new(),
         }
+    }
+
+    pub(super) fn has_guid(&self, guid: Guid) -> bool {
+        self.guid == guid || self.second_guid == Some(guid)
+    }
+
+    /// Returns the only GUID under which version 0.6 knows the schema.
+    pub(super) fn released_guid(&self) -> Guid {
+        self.stated_guid.or(self.second_guid).unwrap_or(self.guid)
     }
 
     /// Returns about how many bytes of memory the schema takes.
@@ -165,7 +213,7 @@ impl Guid {
         Some(Self(BASE64_STANDARD.decode(text).ok()?.try_into().ok()?))
     }
 
-    /// Returns a GUID for a schema that differs from its plain text, or whose hash is taken.
+    /// Returns a GUID for a schema whose hash is taken.
     pub(super) fn from_digest(digest: &Digest) -> Self {
         Self(*digest.first_chunk().expect("a digest is longer than a GUID"))
     }
@@ -178,13 +226,6 @@ impl Guid {
         }
         text
     }
-}
-
-/// Reads JSON's null as the default value, because many clients send it for an absent field.
-pub(super) fn null_as_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    deserializer: D,
-) -> Result<T, D::Error> {
-    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 fn is_avro(schema_type: &SchemaType) -> bool {

@@ -17,7 +17,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::error::{RefusalCode, RegistryError, Result};
-use super::routes::{ApiRequest, ApiResponse};
+use super::request::ApiRequest;
+use super::routes::ApiResponse;
 use super::service::Registry;
 use crate::http::{
     GuardedListener, HttpOrigin, HttpPeer, HttpResponse, HttpState, ResponseBudget,
@@ -218,6 +219,7 @@ fn to_http_response(outcome: Result<ApiResponse>) -> HttpResponse {
     let (status, body) = match outcome {
         Ok(ApiResponse::Json(json)) => (200, json.to_string()),
         Ok(ApiResponse::Schema(text)) => (200, text),
+        Ok(ApiResponse::NoContent) => (204, String::new()),
         Err(RegistryError { code, message }) => {
             let body = json!({ "error_code": code as u16, "message": message });
             (code.http_status(), body.to_string())

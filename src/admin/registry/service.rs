@@ -24,7 +24,7 @@ use super::writer::{Change, TopicWriter, WriteView};
 /// The memory that a node plans for its registry: the child process, the schemas, and 256 MiB for
 /// indexes, connections, requests and responses.
 pub const MEMORY_BYTES: u64 = WORKER_BYTES_MAX + STORED_BYTES_MAX as u64 + (256 << 20);
-/// The most requests at a time whose schemas have references. Further ones wait.
+/// The most requests at a time that hold the references of schemas. Further ones wait.
 const RESOLVING_REQUESTS_MAX: usize = 64;
 /// The most lists of schemas that are built at a time. Each holds megabytes while it waits for the
 /// child process.

@@ -1,14 +1,18 @@
-//! The compatibility level and the mode. Each is set for a subject, a context or the whole
-//! registry, and the narrowest one applies.
+//! Reads and changes `/config` and `/mode`. Each is set for a subject, a context or all contexts,
+//! and the narrowest one applies. `config` has the fields beside the compatibility level.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
-use super::error::{RefusalCode, Result};
-use super::names::{check_name, context_of, is_context};
+use super::config::{
+    ALIAS, collect_fields, enclosing_scopes, inherited_field, own_field, parse_field,
+    shapes_versions,
+};
+use super::error::{RefusalCode, RegistryError, Result};
+use super::names::{GLOBAL_CONTEXT, check_name, context_of, is_context, qualify};
 use super::permissions::Caller;
 use super::records::{NewRecord, RecordKey, SettingKind};
 use super::service::Registry;
-use super::state::{Deleted, RegistryState};
+use super::state::{Deleted, RegistryState, fields_bytes};
 use super::writer::Change;
 
 const LEVELS: [&str; 7] = [
@@ -25,6 +29,21 @@ pub(super) const READ_WRITE: &str = "READWRITE";
 pub(super) const IMPORT: &str = "IMPORT";
 /// Confluent's global mode that overrides those of all subjects. It can only be read here.
 const READ_ONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
+/// The most modes that one batch deletes.
+const MODES_PER_BATCH_MAX: usize = 1000;
+
+/// The fields that a PUT sets, by their names in records. Null removes one.
+pub(super) struct SettingChange {
+    kind: SettingKind,
+    fields: Map<String, Value>,
+}
+
+/// Whether a scope's answer includes the settings of the scopes around it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Inherited {
+    Hidden,
+    Included,
+}
 
 impl SettingKind {
     /// Returns the valid values. The first is the default.
@@ -51,7 +70,7 @@ impl SettingKind {
         }
     }
 
-    fn not_set(self, scope: &str) -> super::error::RegistryError {
+    fn not_set(self, scope: &str) -> RegistryError {
         let (code, name) = match self {
             Self::Config => (RefusalCode::NoConfig, "compatibility level"),
             Self::Mode => (RefusalCode::NoMode, "mode"),
@@ -59,26 +78,91 @@ impl SettingKind {
         code.because(format!("Subject '{scope}' has no {name} of its own."))
     }
 
-    /// Returns the value in the body of a PUT.
-    pub(super) fn parse_request(self, body: &Map<String, Value>) -> Result<&'static str> {
-        let code =
-            if self == Self::Config { RefusalCode::InvalidLevel } else { RefusalCode::InvalidMode };
-        let field = self.requested_field();
-
-        // Schemas are always compared by their normal forms, so `normalize` asks for nothing more.
-        let is_unset = |value: &Value| value.is_null() || *value == false || *value == "";
-        let mut others = body.iter().filter(|(name, _)| *name != field && *name != "normalize");
-        if let Some((name, _)) = others.find(|(_, value)| !is_unset(value)) {
-            return Err(
-                code.because(format!("this registry has no setting {name:?}, only {field:?}"))
-            );
+    /// Parses the body of a PUT.
+    pub(super) fn parse_request(self, mut body: Map<String, Value>) -> Result<SettingChange> {
+        let mut fields = Map::new();
+        match (self, body.remove(self.requested_field())) {
+            (Self::Config, None) => {}
+            (Self::Config, Some(Value::Null)) => {
+                fields.insert(self.stored_field().into(), Value::Null);
+            }
+            (_, given) => {
+                let value = self.parse_value(&given.unwrap_or_default())?;
+                fields.insert(self.stored_field().into(), value.into());
+            }
         }
 
-        let given = body.get(field).and_then(Value::as_str).unwrap_or_default();
+        if self == Self::Config {
+            for (name, given) in body {
+                let value = parse_field(&name, &given)?;
+                fields.entry(name).or_insert(value);
+            }
+        }
+        Ok(SettingChange { kind: self, fields })
+    }
+
+    fn parse_value(self, given: &Value) -> Result<&'static str> {
+        let given = given.as_str().unwrap_or_default();
         let known = self.values().iter().find(|value| value.eq_ignore_ascii_case(given));
+
+        let code =
+            if self == Self::Config { RefusalCode::InvalidLevel } else { RefusalCode::InvalidMode };
         known.copied().ok_or_else(|| {
+            let field = self.requested_field();
             code.because(format!("{field:?} must be one of {}", self.values().join(", ")))
         })
+    }
+}
+
+impl SettingChange {
+    fn starts_import(&self) -> bool {
+        self.kind == SettingKind::Mode && self.fields.values().any(|mode| *mode == IMPORT)
+    }
+
+    /// Returns whether it sets a field that version 0.6 ignores, and that may be large.
+    fn shapes_versions(&self) -> bool {
+        self.fields.iter().any(|(name, value)| shapes_versions(name) && !value.is_null())
+    }
+
+    /// Returns the subject for which it makes `scope` an alias.
+    fn alias_target(&self, scope: &str) -> Option<String> {
+        Some(qualify(self.fields.get(ALIAS)?.as_str()?, context_of(scope)))
+    }
+
+    /// Decides on the change. Its result is the response.
+    fn decide(&self, state: &RegistryState, scope: &str) -> Result<Change<Value>> {
+        // Another registry's fields stay, for a move back.
+        let stored = state.setting(self.kind, scope);
+        let mut fields = stored.cloned().unwrap_or_default();
+        for (name, value) in &self.fields {
+            if value.is_null() {
+                fields.remove(name);
+            } else {
+                fields.insert(name.clone(), value.clone());
+            }
+        }
+
+        let mut response = collect_fields(|name| fields.get(name));
+        if let Some(value) = fields.get(self.kind.stored_field()) {
+            response.insert(self.kind.requested_field().into(), value.clone());
+        }
+        if stored.map_or(fields.is_empty(), |stored| *stored == fields) {
+            return Ok(Change::new(Vec::new(), response.into()));
+        }
+
+        if self.kind == SettingKind::Config {
+            check_not_read_only(state, scope)?;
+        }
+        if self.alias_target(scope).is_some() {
+            check_may_be_alias(state, scope)?;
+        }
+
+        let key = RecordKey::Setting(self.kind, scope.to_owned());
+        if self.shapes_versions() || stored.is_none() && !scope.is_empty() {
+            state.check_room(fields_bytes(&key, &fields))?;
+        }
+        let record = NewRecord::new(&key, &fields.into());
+        Ok(Change::new(vec![record], response.into()))
     }
 }
 
@@ -87,18 +171,21 @@ fn own_value<'a>(state: &'a RegistryState, kind: SettingKind, scope: &str) -> Op
     state.setting(kind, scope)?.get(kind.stored_field())?.as_str()
 }
 
-/// Returns the value that applies to a subject or a context.
+/// Returns the level or the mode that applies to a subject or a context.
 pub(super) fn effective_value<'a>(
     state: &'a RegistryState,
     kind: SettingKind,
     scope: &str,
 ) -> &'a str {
-    let [own, context, global] =
-        [scope, context_of(scope), ""].map(|scope| own_value(state, kind, scope));
-    if global == Some(READ_ONLY_OVERRIDE) {
+    let of_default_context = own_value(state, kind, "").filter(|_| scope != GLOBAL_CONTEXT);
+    if of_default_context == Some(READ_ONLY_OVERRIDE) {
         return READ_ONLY_OVERRIDE;
     }
-    own.or(context).or(global).unwrap_or(kind.values()[0])
+
+    // At Confluent, the default context's value ends at other contexts. But clusters of version 0.6
+    // protect all contexts with it.
+    let found = enclosing_scopes(scope).into_iter().find_map(|scope| own_value(state, kind, scope));
+    found.or(of_default_context).unwrap_or(kind.values()[0])
 }
 
 /// Fails if a subject's mode forbids changes of its versions.
@@ -111,71 +198,67 @@ pub(super) fn check_not_read_only(state: &RegistryState, subject: &str) -> Resul
 }
 
 impl Registry {
-    /// Serves a GET of a setting. With `inherits`, a scope without its own value has the one that
-    /// applies to it.
+    /// Serves a GET of a setting.
     pub(super) async fn get_setting(
         &self,
         caller: &Caller,
         kind: SettingKind,
         scope: &str,
-        inherits: bool,
+        inherited: Inherited,
     ) -> Result<Value> {
         if !is_context(scope) {
             caller.require_describe(scope)?;
         }
 
-        let value = self.follower().read(|state| {
-            if inherits || scope.is_empty() {
-                return Ok(effective_value(state, kind, scope).to_owned());
-            }
-            own_value(state, kind, scope).map(str::to_owned).ok_or_else(|| kind.not_set(scope))
-        });
-        Ok(json!({ kind.stored_field(): value.await? }))
+        self.follower()
+            .read(|state| {
+                if inherited == Inherited::Hidden && !has_setting(state, kind, scope) {
+                    return Err(kind.not_set(scope));
+                }
+                Ok(describe(state, kind, scope, inherited))
+            })
+            .await
     }
 
     /// Serves a PUT of a setting. Without `is_forced`, only an empty scope can take IMPORT.
     pub(super) async fn put_setting(
         &self,
         caller: &Caller,
-        kind: SettingKind,
         scope: &str,
-        value: &str,
+        change: &SettingChange,
         is_forced: bool,
     ) -> Result<Value> {
         caller.require_alter_settings(scope)?;
         check_name(scope)?;
-        if value == IMPORT {
+        if change.starts_import() {
             caller.require_alter_cluster()?;
+        }
+        // An alias leads the deletions of other users to its target.
+        if let Some(target) = change.alias_target(scope) {
+            caller.require_alter_settings(&target)?;
+            check_name(&target)?;
+        }
+        if (change.shapes_versions() || scope == GLOBAL_CONTEXT) && !caller.is_upgrade_finalized() {
+            return Err(RefusalCode::NotPermitted.because(
+                "nodes of version 0.6 would ignore this setting: first run `corelog cluster upgrade \
+                 finalize`",
+            ));
         }
 
         self.write(|view| {
             let state = view.state;
-            if own_value(state, kind, scope) == Some(value) {
-                return Ok(Change::new(Vec::new(), ()));
-            }
-            if value == IMPORT && !is_forced && has_versions(state, scope) {
+            let enters_import =
+                change.starts_import() && effective_value(state, change.kind, scope) != IMPORT;
+            if enters_import && !is_forced && has_versions(state, scope) {
                 let message = "IMPORT needs a scope without schemas, or ?force=true";
                 return Err(RefusalCode::NotPermitted.because(message));
             }
-            if kind == SettingKind::Config {
-                check_not_read_only(state, scope)?;
-            }
-
-            // Another registry's fields stay, for a move back.
-            let mut fields = match state.setting(kind, scope) {
-                Some(fields) => fields.clone(),
-                None if scope.is_empty() => Map::new(),
-                None => state.check_room(scope.len()).map(|()| Map::new())?,
-            };
-            fields.insert(kind.stored_field().into(), value.into());
-            let key = RecordKey::Setting(kind, scope.to_owned());
-            Ok(Change::new(vec![NewRecord::new(&key, &fields.into())], ()))
+            change.decide(state, scope)
         })
-        .await?;
-        Ok(json!({ kind.requested_field(): value }))
+        .await
     }
 
-    /// Serves a DELETE of a setting, and returns the value that it had.
+    /// Serves a DELETE of a setting, and returns what it was.
     pub(super) async fn delete_setting(
         &self,
         caller: &Caller,
@@ -185,13 +268,14 @@ impl Registry {
         caller.require_alter_settings(scope)?;
         self.write(|view| {
             let state = view.state;
-            let previous = json!({ kind.stored_field(): effective_value(state, kind, scope) });
-            if state.setting(kind, scope).is_none() {
-                if scope.is_empty() {
-                    return Ok(Change::new(Vec::new(), previous));
-                }
+            if !has_setting(state, kind, scope) {
                 return Err(RefusalCode::NoSubject.because(kind.not_set(scope).message));
             }
+            let previous = describe(state, kind, scope, Inherited::Hidden);
+            if state.setting(kind, scope).is_none() {
+                return Ok(Change::new(Vec::new(), previous));
+            }
+
             if kind == SettingKind::Config {
                 check_not_read_only(state, scope)?;
             }
@@ -199,12 +283,63 @@ impl Registry {
         })
         .await
     }
+
+    /// Deletes the mode of a scope, and for a context also those of its subjects. Returns what the
+    /// scope's mode was.
+    pub(super) async fn delete_modes(&self, caller: &Caller, scope: &str) -> Result<Value> {
+        let kind = SettingKind::Mode;
+        let previous = match self.delete_setting(caller, kind, scope).await {
+            Err(error) if error.is_miss() => Map::new().into(),
+            previous => previous?,
+        };
+
+        let delete_batch = |state: &RegistryState| {
+            let subjects = state.scopes_with(kind).filter(|name| context_of(name) == scope);
+            let keys = subjects.map(|name| RecordKey::Setting(kind, name.to_owned()));
+            let records = keys.take(MODES_PER_BATCH_MAX).flat_map(|key| state.tombstones(&key));
+            let records = Vec::from_iter(records);
+            let was_empty = records.is_empty();
+            Change::new(records, was_empty)
+        };
+        while !self.write(|view| Ok(delete_batch(view.state))).await? {}
+        Ok(previous)
+    }
+}
+
+/// Returns whether a scope has a setting of its own. The widest scopes have the default.
+fn has_setting(state: &RegistryState, kind: SettingKind, scope: &str) -> bool {
+    matches!(scope, "" | GLOBAL_CONTEXT) || state.setting(kind, scope).is_some()
+}
+
+/// Returns a scope's setting as a GET shows it. The level or the mode is the one that applies.
+fn describe(state: &RegistryState, kind: SettingKind, scope: &str, inherited: Inherited) -> Value {
+    let mut fields = match (kind, inherited) {
+        (SettingKind::Mode, _) => Map::new(),
+        (_, Inherited::Hidden) => collect_fields(|name| own_field(state, scope, name)),
+        (_, Inherited::Included) => collect_fields(|name| inherited_field(state, scope, name)),
+    };
+
+    let own = own_value(state, kind, scope).filter(|_| inherited == Inherited::Hidden);
+    let value = own.unwrap_or_else(|| effective_value(state, kind, scope));
+    fields.insert(kind.stored_field().into(), value.into());
+    fields.into()
+}
+
+/// Fails if an alias would make clients fetch another schema in place of a referenced one.
+fn check_may_be_alias(state: &RegistryState, subject: &str) -> Result<()> {
+    let mut versions = state.versions(subject, Deleted::Included);
+    if versions.any(|version| state.referrers(subject, version.number).next().is_some()) {
+        let message = format!("Other schemas reference '{subject}', so it can't be an alias.");
+        return Err(RefusalCode::Referenced.because(message));
+    }
+    Ok(())
 }
 
 /// Returns whether a subject, a context or the registry has a version that is not deleted.
 fn has_versions(state: &RegistryState, scope: &str) -> bool {
     if is_context(scope) {
-        return state.versions_from(scope).any(|(_, version)| !version.is_deleted);
+        let prefix = if scope == GLOBAL_CONTEXT { "" } else { scope };
+        return state.versions_from(prefix).any(|(_, version)| !version.is_deleted);
     }
     state.versions(scope, Deleted::Hidden).next().is_some()
 }

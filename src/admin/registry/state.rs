@@ -7,6 +7,7 @@ use std::sync::Arc;
 use corelog_base::Offset;
 use serde_json::{Map, Value};
 
+use super::contract::tree_bytes;
 use super::error::{RefusalCode, Result};
 use super::names::{context_of, qualify};
 use super::records::{NewRecord, RecordKey, RecordValue, SettingKind, parse_record, salvage_id};
@@ -45,18 +46,27 @@ pub(super) struct Version {
 pub(super) enum Deleted {
     Hidden,
     Included,
+    Only,
+}
+
+/// Whether a GUID is the one in a schema's responses, or its [`Schema::second_guid`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum GuidRank {
+    First,
+    Second,
 }
 
 /// All subjects, versions and settings, with their indexes.
 #[derive(Default)]
 pub(super) struct RegistryState {
     versions: BTreeMap<VersionKey, Version>,
-    settings: BTreeMap<(SettingKind, String), Map<String, Value>>,
+    /// The fields of each setting, context and association.
+    fields: BTreeMap<RecordKey, Map<String, Value>>,
     /// The versions that have each id.
     by_id: BTreeSet<(SchemaId, VersionKey)>,
     /// The ids of each content, and of each GUID.
     by_digest: BTreeSet<(Digest, SchemaId)>,
-    by_guid: BTreeSet<(Guid, SchemaId)>,
+    by_guid: BTreeSet<(Guid, GuidRank, SchemaId)>,
     /// Each referenced version, with a version that references it.
     references: BTreeSet<(VersionKey, VersionKey)>,
     /// What permanently deleted ids and GUIDs have meant: see [`RegistryState::meaning`].
@@ -70,14 +80,16 @@ pub(super) struct RegistryState {
     conflicts: BTreeSet<SchemaId>,
     /// The highest id that the log has ever had, in any context.
     highest_id: i32,
+    /// Whether the log has the record that corelog writes with each version.
+    has_own_records: bool,
     stored_bytes: usize,
     /// The number of malformed records, and the offset of the first.
     unreadable: Option<(u64, Offset)>,
 }
 
 impl Deleted {
-    pub(super) fn admits(self, version: &Version) -> bool {
-        self == Self::Included || !version.is_deleted
+    pub(super) fn admits(self, is_deleted: bool) -> bool {
+        self == Self::Included || is_deleted == (self == Self::Only)
     }
 }
 
@@ -107,16 +119,21 @@ impl RegistryState {
                     );
                 }
             }
-            (RecordKey::Setting(kind, scope), RecordValue::Setting(fields)) => {
-                self.settings.insert((kind, scope), fields);
+            (key, RecordValue::Fields(fields)) => {
+                self.remove_fields(&key);
+                self.stored_bytes += fields_bytes(&key, &fields);
+                self.fields.insert(key, fields);
             }
-            (RecordKey::Setting(kind, scope), _) => drop(self.settings.remove(&(kind, scope))),
+            (key, RecordValue::Tombstone) => self.remove_fields(&key),
             (RecordKey::DeleteSubject(subject), RecordValue::DeleteUpTo(last)) => {
                 let covered = (subject.clone(), i32::MIN)..=(subject, last);
                 self.versions.range_mut(covered).for_each(|(_, version)| version.is_deleted = true);
             }
             (RecordKey::ClearSubject(subject), RecordValue::Clear) => self.clear(&subject),
-            (_, RecordValue::HighestId(id)) => self.highest_id = self.highest_id.max(id),
+            (_, RecordValue::HighestId(id)) => {
+                self.highest_id = self.highest_id.max(id);
+                self.has_own_records = true;
+            }
             (_, RecordValue::DeletedId { context, id, guid, digest }) => {
                 self.highest_id = self.highest_id.max(id);
                 self.deleted_ids.insert((context, id), digest);
@@ -127,7 +144,7 @@ impl RegistryState {
     }
 
     fn track_spelling(&mut self, key: &RecordKey, spelling: &[u8], value: &RecordValue) {
-        if !matches!(key, RecordKey::Version(..) | RecordKey::Setting(..)) {
+        if !matches!(key, RecordKey::Version(..) | RecordKey::Setting(..) | RecordKey::Context(_)) {
             return;
         }
 
@@ -138,6 +155,12 @@ impl RegistryState {
             }
         } else if spelling != key.spelling() {
             self.foreign_spellings.entry(key.clone()).or_default().insert(spelling.to_vec());
+        }
+    }
+
+    fn remove_fields(&mut self, key: &RecordKey) {
+        if let Some(fields) = self.fields.remove(key) {
+            self.stored_bytes = self.stored_bytes.saturating_sub(fields_bytes(key, &fields));
         }
     }
 
@@ -155,7 +178,7 @@ impl RegistryState {
         if self.by_digest.insert((version.schema.digest, id.clone())) {
             self.stored_bytes += version.schema.bytes();
         }
-        self.by_guid.insert((version.schema.guid, id.clone()));
+        self.by_guid.extend(guid_entries(&version.schema, &id));
         for target in referenced_versions(&key.0, &version.schema) {
             self.stored_bytes += key.0.len() + target.0.len();
             self.references.insert((target, key.clone()));
@@ -187,7 +210,9 @@ impl RegistryState {
         if !is_still_stored {
             self.stored_bytes = self.stored_bytes.saturating_sub(schema.bytes());
             self.by_digest.remove(&(schema.digest, id.clone()));
-            self.by_guid.remove(&(schema.guid, id));
+            for entry in guid_entries(&schema, &id) {
+                self.by_guid.remove(&entry);
+            }
         }
     }
 
@@ -210,7 +235,7 @@ impl RegistryState {
     ) -> impl DoubleEndedIterator<Item = &Version> + use<'_> {
         let all =
             self.versions.range((subject.to_owned(), i32::MIN)..=(subject.to_owned(), i32::MAX));
-        all.map(|(_, version)| version).filter(move |version| deleted.admits(version))
+        all.map(|(_, version)| version).filter(move |version| deleted.admits(version.is_deleted))
     }
 
     /// Returns the versions of all subjects that start with `prefix`, by subject and number.
@@ -238,7 +263,7 @@ impl RegistryState {
         };
 
         let version = self.versions.get(&(subject.to_owned(), number));
-        version.filter(|version| deleted.admits(version)).ok_or_else(|| {
+        version.filter(|version| deleted.admits(version.is_deleted)).ok_or_else(|| {
             RefusalCode::NoVersion.because(format!("Version {number} of '{subject}' not found."))
         })
     }
@@ -254,6 +279,13 @@ impl RegistryState {
         entries.map(|(_, key)| (key.0.as_str(), &self.versions[key]))
     }
 
+    /// Returns the latest version of a subject that has this id.
+    pub(super) fn version_with_id(&self, subject: &str, id: i32) -> Option<&Version> {
+        let entry = |number| ((context_of(subject).to_owned(), id), (subject.to_owned(), number));
+        let (_, key) = self.by_id.range(entry(i32::MIN)..=entry(i32::MAX)).next_back()?;
+        self.versions.get(key)
+    }
+
     /// Returns the lowest id that a content has in a context.
     pub(super) fn id_of(&self, context: &str, digest: &Digest) -> Option<SchemaId> {
         let (found, id) =
@@ -261,10 +293,54 @@ impl RegistryState {
         (found == digest && id.0 == context).then(|| id.clone())
     }
 
-    /// Returns the ids that have a GUID, in all contexts.
-    pub(super) fn ids_with_guid(&self, guid: Guid) -> impl Iterator<Item = &SchemaId> {
-        let entries = self.by_guid.range((guid, (String::new(), i32::MIN))..);
-        entries.take_while(move |entry| entry.0 == guid).map(|(_, id)| id)
+    /// Returns the ids that a GUID names, in all contexts. A second GUID counts only if no schema
+    /// has or had it as its first.
+    pub(super) fn ids_with_guid(&self, guid: Guid) -> Vec<SchemaId> {
+        let ids = |rank| {
+            let entries = self.by_guid.range((guid, rank, (String::new(), i32::MIN))..);
+            let entries = entries.take_while(move |entry| (entry.0, entry.1) == (guid, rank));
+            Vec::from_iter(entries.map(|(_, _, id)| id.clone()))
+        };
+        let first = ids(GuidRank::First);
+        if !first.is_empty() {
+            return first;
+        }
+
+        let mut second = ids(GuidRank::Second);
+        if let Some(former_meaning) = self.deleted_guids.get(&guid) {
+            second.retain(|id| self.meaning_of_id(id) == Some(*former_meaning));
+        }
+        second
+    }
+
+    /// Returns the prefixes of the contexts that have versions, without the default one.
+    pub(super) fn used_contexts(&self) -> impl Iterator<Item = &str> {
+        let first_from = move |start: String| {
+            let subjects = self.versions.range((start, i32::MIN)..).map(|(key, _)| key.0.as_str());
+            let qualified = subjects.take_while(|subject| subject.starts_with(":."));
+            qualified.map(context_of).find(|context| !context.is_empty())
+        };
+
+        // The semicolon follows the colon, so this skips all subjects of a context.
+        let next = move |context: &&str| first_from(format!("{};", context.strip_suffix(':')?));
+        std::iter::successors(first_from(":.".to_owned()), next)
+    }
+
+    /// Returns the prefixes of the contexts that have a record.
+    pub(super) fn recorded_contexts(&self) -> impl Iterator<Item = &str> {
+        self.fields.range(RecordKey::Context(String::new())..).map_while(|(key, _)| match key {
+            RecordKey::Context(prefix) => Some(prefix.as_str()),
+            _ => None,
+        })
+    }
+
+    pub(super) fn has_context_record(&self, prefix: &str) -> bool {
+        self.fields.contains_key(&RecordKey::Context(prefix.to_owned()))
+    }
+
+    pub(super) fn associations(&self) -> impl Iterator<Item = &Map<String, Value>> {
+        let entries = self.fields.range(RecordKey::Association(Vec::new())..);
+        entries.take_while(|(key, _)| matches!(key, RecordKey::Association(_))).map(|entry| entry.1)
     }
 
     /// Returns the versions that reference a version, each with its subject.
@@ -339,7 +415,16 @@ impl RegistryState {
 
     /// Returns the fields of a setting that is made for exactly this scope.
     pub(super) fn setting(&self, kind: SettingKind, scope: &str) -> Option<&Map<String, Value>> {
-        self.settings.get(&(kind, scope.to_owned()))
+        self.fields.get(&RecordKey::Setting(kind, scope.to_owned()))
+    }
+
+    /// Returns the scopes that have a setting of this kind.
+    pub(super) fn scopes_with(&self, kind: SettingKind) -> impl Iterator<Item = &str> {
+        let entries = self.fields.range(RecordKey::Setting(kind, String::new())..);
+        entries.map_while(move |(key, _)| match key {
+            RecordKey::Setting(found, scope) if *found == kind => Some(scope.as_str()),
+            _ => None,
+        })
     }
 
     /// Returns a tombstone for each spelling of a key. Compaction would otherwise keep the others.
@@ -362,7 +447,7 @@ impl RegistryState {
 
     /// Checks that there is room for another version or setting of this size.
     pub(super) fn check_room(&self, bytes: usize) -> Result<()> {
-        let has_entry = self.versions.len() + self.settings.len() < ENTRIES_MAX;
+        let has_entry = self.versions.len() + self.fields.len() < ENTRIES_MAX;
         if has_entry && self.stored_bytes + bytes <= STORED_BYTES_MAX {
             return Ok(());
         }
@@ -387,7 +472,7 @@ impl RegistryState {
 
     /// Returns what a GUID means, or has meant before its permanent deletion.
     pub(super) fn meaning_of_guid(&self, guid: Guid) -> Option<Digest> {
-        let stored = self.ids_with_guid(guid).next().and_then(|id| self.meaning_of_id(id));
+        let stored = self.ids_with_guid(guid).first().and_then(|id| self.meaning_of_id(id));
         stored.or(self.deleted_guids.get(&guid).copied())
     }
 
@@ -401,6 +486,10 @@ impl RegistryState {
 
     pub(super) fn highest_id(&self) -> i32 {
         self.highest_id
+    }
+
+    pub(super) fn has_own_records(&self) -> bool {
+        self.has_own_records
     }
 
     /// Returns the number of malformed records and the offset of the first, if there are any.
@@ -418,6 +507,17 @@ pub(super) fn qualified_references<'a>(
         subject: qualify(&reference.subject, context_of(subject)),
         ..reference.clone()
     })
+}
+
+/// Returns about how many bytes of memory a setting, a context or an association takes.
+pub(super) fn fields_bytes(key: &RecordKey, fields: &Map<String, Value>) -> usize {
+    let entries = fields.iter().map(|(name, value)| name.len() + tree_bytes(value));
+    key.spelling().len() + entries.sum::<usize>()
+}
+
+fn guid_entries(schema: &Schema, id: &SchemaId) -> Vec<(Guid, GuidRank, SchemaId)> {
+    let second = schema.second_guid.map(|guid| (guid, GuidRank::Second, id.clone()));
+    [(schema.guid, GuidRank::First, id.clone())].into_iter().chain(second).collect()
 }
 
 fn referenced_versions(subject: &str, schema: &Schema) -> Vec<VersionKey> {

@@ -1,5 +1,5 @@
 //! What the registry does without a request: it reads its topic, keeps the metadata and the topic
-//! in step about the highest id, and reports to health.
+//! in step about the highest id, gives the topic its replicas, and reports to health.
 
 use std::time::Duration;
 
@@ -7,13 +7,16 @@ use corelog_cluster::{MetadataImage, SCHEMAS_TOPIC};
 use corelog_metrics::{Finding, FindingKind, FindingSubject};
 use tokio::time::{Instant, sleep};
 
+use super::contexts::missing_context_records;
 use super::error::Result;
+use super::follower::store_failed;
 use super::records::NewRecord;
 use super::registration::conflict_error;
 use super::service::Registry;
 use super::writer::{
     Change, NEEDS_FLOOR, change_metadata, check_writable, current_guard, floor_command, topic_fault,
 };
+use crate::status::StatusCoreRequest;
 
 /// The health problem that the topic gives an id two schemas.
 const SCHEMA_ID_CONFLICT: FindingKind = FindingKind::problem("schema_id_conflict");
@@ -24,6 +27,9 @@ const SCHEMAS_TOPIC_UNFIT: FindingKind = FindingKind::warning("schemas_topic_unf
 /// The health warning that the topic has records that are skipped.
 const SCHEMAS_UNREADABLE: FindingKind = FindingKind::warning("schemas_unreadable");
 
+/// The replicas that the topic gets once the cluster has that many nodes.
+const REPLICATION_FACTOR: u16 = 3;
+
 /// How often an idle node reads the topic.
 const READ_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the metadata is looked at, and the findings are published.
@@ -33,7 +39,8 @@ impl Registry {
     pub(super) async fn run_upkeep(&self) -> ! {
         let mut next_read = Instant::now();
         loop {
-            if Instant::now() >= next_read && self.follower().catch_up().await.is_ok() {
+            let has_read = Instant::now() >= next_read && self.follower().catch_up().await.is_ok();
+            if has_read {
                 next_read = Instant::now() + READ_INTERVAL;
             }
 
@@ -41,6 +48,10 @@ impl Registry {
                 self.publish_findings(&image);
                 // The next turn repeats what has failed.
                 let _ = self.guard_ids(&image).await;
+                if has_read && self.node().is_ok_and(|node| image.runs_registry(node)) {
+                    let _ = self.add_replicas(&image).await;
+                    let _ = self.add_context_records().await;
+                }
             }
             sleep(CHECK_INTERVAL).await;
         }
@@ -52,7 +63,7 @@ impl Registry {
             return Ok(());
         }
         let node = self.node()?;
-        if !image.runs_registry(node) {
+        if !image.runs_registry(node) && !self.is_topic_foreign(image) {
             let report = MetadataImage::registry_start_request(node);
             return change_metadata(self.follower(), report).await;
         }
@@ -70,7 +81,8 @@ impl Registry {
         if let Some(request) = image.schema_id_reservation(guard, highest_id) {
             return change_metadata(self.follower(), request).await;
         }
-        if guard.floor <= highest_id || check_writable(image).is_err() {
+        if guard.floor <= highest_id || !image.runs_registry(node) || check_writable(image).is_err()
+        {
             return Ok(());
         }
 
@@ -81,6 +93,45 @@ impl Registry {
             Ok(Change { records: Vec::from_iter(record), id: floor, result: () })
         })
         .await
+    }
+
+    /// Returns whether another registry may be writing to the topic. This node's report would lock
+    /// that one out, so the report waits for the first change that a client requests here.
+    fn is_topic_foreign(&self, image: &MetadataImage) -> bool {
+        let has_report = image.nodes().any(|node| image.runs_registry(node.id));
+        let topic = image.topic_named(SCHEMAS_TOPIC);
+        if has_report || topic.is_some_and(|topic| topic.mirror().is_some()) {
+            return false;
+        }
+
+        let is_ours =
+            self.follower().read_memory(|state| topic.is_none() || state.has_own_records());
+        is_ours != Some(true)
+    }
+
+    /// Raises the topic's replication factor after the cluster has grown, unless the topic of the
+    /// groups' offsets is meant to have fewer replicas too.
+    async fn add_replicas(&self, image: &MetadataImage) -> Result<()> {
+        let factor = usize::from(REPLICATION_FACTOR);
+        let partition = image.topic_named(SCHEMAS_TOPIC).and_then(|t| t.partitions().first());
+        let is_short = partition.is_some_and(|p| p.moving.is_none() && p.replicas.len() < factor);
+        if !is_short || image.internal_topic_replication(SCHEMAS_TOPIC) < factor {
+            return Ok(());
+        }
+
+        let request = |reply_to| {
+            StatusCoreRequest::SetReplicationFactor(SCHEMAS_TOPIC, REPLICATION_FACTOR, reply_to)
+        };
+        self.follower().call(request).await?.map_err(store_failed)
+    }
+
+    /// Writes the records that version 0.6 has left out for its contexts.
+    async fn add_context_records(&self) -> Result<()> {
+        let missing = self.follower().read_memory(missing_context_records).unwrap_or_default();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        self.write(|view| Ok(Change::new(missing_context_records(view.state), ()))).await
     }
 
     fn publish_findings(&self, image: &MetadataImage) {

@@ -57,6 +57,8 @@ pub(crate) enum StatusCoreRequest {
     /// Compares and sets a security entry.
     ChangePolicy(PolicyRequest, oneshot::Sender<Result<()>>),
     CreateTopic(TopicSpec, oneshot::Sender<Result<()>>),
+    /// Starts the moves that give the topic with this name that many replicas.
+    SetReplicationFactor(&'static str, u16, oneshot::Sender<Result<()>>),
     /// Returns the extents of those partitions in a range that this node leads.
     Extents(TopicId, Range<i32>, oneshot::Sender<BTreeMap<i32, LogExtent>>),
     /// Returns the outcomes of transactional batches in the partitions that this node leads.
@@ -229,6 +231,11 @@ async fn execute_request(broker: Broker, request: StatusCoreRequest) {
             let created =
                 outcomes.and_then(|all| all.into_iter().try_for_each(|one| one.map(drop)));
             send_reply(reply_to, created);
+        }
+        StatusCoreRequest::SetReplicationFactor(topic, factor, reply_to) => {
+            let request = admin_requests::SetReplicationFactor(vec![(topic.to_owned(), factor)]);
+            let outcomes = broker.admin(request, METADATA_CHANGE_TIMEOUT).await;
+            send_reply(reply_to, outcomes.and_then(|all| all.into_iter().collect()));
         }
         StatusCoreRequest::Extents(topic, partitions, reply_to) => {
             send_reply(reply_to, local_extents(&broker, topic, partitions).await)

@@ -33,6 +33,8 @@ pub(crate) struct SchemaReference {
 
 /// A schema as the registry returns it.
 pub(crate) struct StoredSchema {
+    /// The subject that the registry has named. It may be in another context than the request's.
+    pub(crate) subject: Option<String>,
     /// The id, which a look-up by GUID need not return.
     pub(crate) id: Option<i32>,
     /// The version, which a look-up by id need not return.
@@ -92,6 +94,7 @@ impl StoredSchema {
         let references: Option<_> = references.map(SchemaReference::from_json).collect();
 
         Ok(Self {
+            subject: response["subject"].as_str().map(str::to_owned),
             id: as_i32(&response["id"]),
             version: as_i32(&response["version"]),
             schema_type: schema_type.ok_or_else(|| malformed_response("schemaType"))?,
@@ -141,7 +144,8 @@ impl RegistryClient {
 
         // The path from the schema to the current import. Each step has the references that remain,
         // the subject that has them, and the import that follows them. The schema itself has none.
-        let mut path = vec![(schema.references.into_iter(), subject.to_owned(), None)];
+        let subject = schema.subject.unwrap_or_else(|| subject.to_owned());
+        let mut path = vec![(schema.references.into_iter(), subject, None)];
         while let Some((remaining, parent, import)) = path.last_mut() {
             let Some(SchemaReference { name, mut target }) = remaining.next() else {
                 imports.extend(import.take());

@@ -4,6 +4,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
+use super::export::ExportArgs;
+use super::import::ImportArgs;
 use super::register::NewSchemaArgs;
 use super::settings::{CompatibilityArgs, ModeArgs};
 use super::subjects::{DeleteSubjectArgs, ListSubjectsArgs, ShowSchemaArgs};
@@ -41,6 +43,11 @@ enum SchemaCommand {
     Compatibility(CompatibilityArgs),
     /// Show or set whether schemas can be registered, or imported with their ids.
     Mode(ModeArgs),
+    /// Print all versions and settings that you may see as JSON, such as: corelog schema export >
+    /// registry.json.
+    Export(ExportArgs),
+    /// Add the versions and settings of an export, with their ids. It may be repeated.
+    Import(ImportArgs),
 }
 
 impl SchemaArgs {
@@ -53,6 +60,8 @@ impl SchemaArgs {
             SchemaCommand::Delete(delete) => run(delete.run()),
             SchemaCommand::Compatibility(compatibility) => run(compatibility.run()),
             SchemaCommand::Mode(mode) => run(mode.run()),
+            SchemaCommand::Export(export) => run(export.run()),
+            SchemaCommand::Import(import) => run(import.run()),
         }
     }
 }

@@ -146,6 +146,9 @@ impl NewSchemaArgs {
 
         let mut reasons = Vec::new();
         if !verdict["is_compatible"].as_bool().ok_or_else(|| malformed_response("verdict"))? {
+            // Only a check without `verbose` reports an invalid schema as an error.
+            registry.request("POST", path.trim_end_matches("?verbose=true"), Some(request)).await?;
+
             let messages = verdict["messages"].as_array().into_iter().flatten();
             reasons.extend(messages.filter_map(Value::as_str).map(str::to_owned));
             if reasons.is_empty() {
@@ -166,7 +169,7 @@ impl NewSchemaArgs {
     /// Reads the file, and returns the registry's client with the body of the requests.
     async fn prepare_request(&self) -> Result<(RegistryClient, Value), CommandError> {
         let schema_type = self.select_type()?;
-        let text = read_schema_file(&self.file)?;
+        let text = read_input_file(&self.file, FILE_BYTES_MAX)?;
         let mut registry = self.common.client().await?;
 
         let mut references = self.references.clone();
@@ -212,20 +215,20 @@ impl NewSchemaArgs {
     }
 }
 
-/// Reads and decodes a file, or standard input for `-`.
-fn read_schema_file(path: &Path) -> Result<String, CommandError> {
+/// Reads and decodes a file, or standard input for `-`. Refuses one of `bytes_max` or more.
+pub(super) fn read_input_file(path: &Path, bytes_max: u64) -> Result<String, CommandError> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "the input".into() } else { path.to_string_lossy() };
     let invalid = |reason: String| CommandError::usage(format!("{name} {reason}"));
 
     let mut bytes = Vec::new();
     let read = if is_stdin {
-        io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes)
+        io::stdin().take(bytes_max).read_to_end(&mut bytes)
     } else {
-        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        File::open(path).and_then(|file| file.take(bytes_max).read_to_end(&mut bytes))
     };
-    if read.map_err(|error| invalid(format!("can't be read: {error}")))? as u64 == FILE_BYTES_MAX {
-        return Err(invalid(format!("is too large: it has {} MiB or more", FILE_BYTES_MAX >> 20)));
+    if read.map_err(|error| invalid(format!("can't be read: {error}")))? as u64 == bytes_max {
+        return Err(invalid(format!("is too large: it has {} MiB or more", bytes_max >> 20)));
     }
 
     // Comments are checked too, because the registry may store them with the schema.

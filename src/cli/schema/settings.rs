@@ -129,7 +129,10 @@ impl SettingScopeArgs {
 }
 
 /// Removes the subject's own setting at `path`, if it has one.
-async fn unset_setting(registry: &mut RegistryClient, path: &str) -> Result<(), CommandError> {
+pub(super) async fn unset_setting(
+    registry: &mut RegistryClient,
+    path: &str,
+) -> Result<(), CommandError> {
     let own_path = format!("{path}?defaultToGlobal=false");
     match registry.get(&own_path).await {
         Err(error) if is_unset(&error) => return Ok(()),
@@ -148,6 +151,6 @@ async fn unset_setting(registry: &mut RegistryClient, path: &str) -> Result<(), 
 }
 
 /// Returns whether the error reports a subject without its own level (40408) or mode (40409).
-fn is_unset(error: &RegistryError) -> bool {
+pub(super) fn is_unset(error: &RegistryError) -> bool {
     matches!(error.code, Some(NO_SUCH_SUBJECT | 40408 | 40409))
 }

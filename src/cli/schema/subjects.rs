@@ -279,14 +279,17 @@ impl DeleteSubjectArgs {
 
 /// The numbers of a subject's versions.
 #[derive(Default)]
-struct SubjectVersions {
-    all: Vec<i32>,
+pub(super) struct SubjectVersions {
+    pub(super) all: Vec<i32>,
     /// The versions that are not soft-deleted.
-    live: Vec<i32>,
+    pub(super) live: Vec<i32>,
 }
 
 impl SubjectVersions {
-    async fn fetch(registry: &mut RegistryClient, subject: &str) -> Result<Self, RegistryError> {
+    pub(super) async fn fetch(
+        registry: &mut RegistryClient,
+        subject: &str,
+    ) -> Result<Self, RegistryError> {
         let path = format!("/subjects/{}/versions", encode_subject(subject));
         let all = parse_versions(&registry.get(&format!("{path}?deleted=true")).await?)?;
         let live = match registry.get(&path).await {

@@ -1,12 +1,17 @@
 //! Decides whether one Avro schema can read the records of another.
 //!
-//! The rules are those of "Schema Resolution" in Avro's specification, as Java applies them.
-//! Logical types play no part. Each pair of types is compared once, so shared and recursive types
-//! cost no extra time.
+//! The rules are those of "Schema Resolution" in Avro's specification. Java's check passes three
+//! more kinds of change, after which its reader fails or misreads: another meaning of a number, a
+//! default that is not of its field's type, and a union whose selected branch doesn't fit.
+//!
+//! Each pair of types is compared once, so shared and recursive types cost no extra time.
 
 use std::collections::{HashMap, HashSet};
 
+use super::defaults::{DefaultChecker, Rigor};
+use super::meaning::find_misreading;
 use super::schema::{AvroSchema, AvroType, Kind, Record, TypeId};
+use crate::SchemaError;
 use crate::json_text::{REASON_COUNT_MAX, at_path, excerpt, join_path};
 
 /// How deeply the comparison recurses. Names can chain types far deeper than their JSON is nested.
@@ -19,7 +24,10 @@ pub(super) struct Comparison<'a> {
     /// The obstacles of each pair that was reached. A pair has none while it is being compared, so
     /// a recursive type is compatible unless something else in it is not.
     obstacles: HashMap<TypePair, Vec<Obstacle<'a>>>,
+    reader_defaults: DefaultChecker<'a>,
     depth: usize,
+    /// Whether a pair was skipped at [`DEPTH_MAX`].
+    is_incomplete: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -43,15 +51,26 @@ enum Cause {
 
 impl<'a> Comparison<'a> {
     pub(super) fn new(reader: &'a AvroSchema, writer: &'a AvroSchema) -> Self {
-        Self { reader, writer, obstacles: HashMap::new(), depth: 0 }
+        Self {
+            reader,
+            writer,
+            obstacles: HashMap::new(),
+            reader_defaults: DefaultChecker::new(reader, Rigor::Exact),
+            depth: 0,
+            is_incomplete: false,
+        }
     }
 
     /// Returns one sentence per obstacle. A shared type is reported only at its first path.
-    pub(super) fn into_reasons(mut self) -> Vec<String> {
+    /// Fails if there is no obstacle among the types that could be compared, and others remain.
+    pub(super) fn into_reasons(mut self) -> Result<Vec<String>, SchemaError> {
         let root = TypePair { reader: self.reader.root, writer: self.writer.root };
         let root_obstacle = self.compare("", root);
-        let mut pending: Vec<_> = root_obstacle.into_iter().map(|o| (String::new(), o)).collect();
+        if root_obstacle.is_none() && self.is_incomplete {
+            return Err(SchemaError::new("the types are nested too deeply to be compared"));
+        }
 
+        let mut pending: Vec<_> = root_obstacle.into_iter().map(|o| (String::new(), o)).collect();
         let mut reasons = Vec::new();
         while reasons.len() < REASON_COUNT_MAX
             && let Some((parent, obstacle)) = pending.pop()
@@ -65,7 +84,7 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
-        reasons
+        Ok(reasons)
     }
 
     /// Returns an obstacle at `step`, unless the reader's type reads the writer's.
@@ -73,7 +92,8 @@ impl<'a> Comparison<'a> {
         let is_compatible = match self.obstacles.get(&pair) {
             Some(obstacles) => obstacles.is_empty(),
             None if self.depth == DEPTH_MAX => {
-                return Some(obstacle(step, "the types are nested too deeply to be compared"));
+                self.is_incomplete = true;
+                true
             }
             None => {
                 self.obstacles.insert(pair, Vec::new());
@@ -96,7 +116,7 @@ impl<'a> Comparison<'a> {
                 let pairs = branches.iter().map(|&writer| TypePair { writer, ..pair });
                 return pairs.filter_map(|pair| self.compare("", pair)).collect();
             }
-            (Kind::Union(branches), _) => self.find_branch(branches, pair.writer),
+            (Kind::Union(branches), _) => self.compare_branch(branches, pair.writer),
             _ if !is_match(reader, writer) => Some(obstacle("", describe_mismatch(reader, writer))),
             (Kind::Record(reader), Kind::Record(writer)) => {
                 return self.compare_fields(reader, writer);
@@ -107,26 +127,28 @@ impl<'a> Comparison<'a> {
             (&Kind::Map(reader), &Kind::Map(writer)) => {
                 self.compare("{}", TypePair { reader, writer })
             }
-            _ => compare_contents(reader, writer).map(|message| obstacle("", message)),
+            _ => compare_contents(reader, writer)
+                .or_else(|| find_misreading(reader, writer))
+                .map(|message| obstacle("", message)),
         };
         found.into_iter().collect()
     }
 
-    /// Returns an obstacle unless a branch of the reader's union reads the writer's type.
-    fn find_branch(&mut self, branches: &[TypeId], writer: TypeId) -> Option<Obstacle<'a>> {
-        let mut first_obstacle = None;
-        for &reader in branches {
-            if is_match(&self.reader[reader], &self.writer[writer]) {
-                let found = self.compare("", TypePair { reader, writer })?;
-                first_obstacle.get_or_insert(found);
-            }
-        }
+    /// Returns an obstacle unless the branch that a reader selects for the writer's type reads it.
+    /// That is the branch of the same type, or else one with an alias, or else the first match.
+    fn compare_branch(&mut self, branches: &[TypeId], writer: TypeId) -> Option<Obstacle<'a>> {
+        let (schema, written) = (self.reader, &self.writer[writer]);
+        let matching = branches.iter().filter(|&&id| is_match(&schema[id], written));
+        let selected = matching.min_by_key(|&&id| {
+            (schema[id].label() != written.label(), !schema[id].has_alias_for(written))
+        });
 
-        first_obstacle.or_else(|| {
-            let union = self.reader.list_branches(branches);
-            let missing = self.writer[writer].describe();
-            Some(obstacle("", format!("the reader's union {union} lacks the writer's {missing}")))
-        })
+        let Some(&reader) = selected else {
+            let (union, missing) = (schema.list_branches(branches), written.describe());
+            let message = format!("the reader's union {union} lacks the writer's {missing}");
+            return Some(obstacle("", message));
+        };
+        self.compare("", TypePair { reader, writer })
     }
 
     fn compare_fields(&mut self, reader: &'a Record, writer: &'a Record) -> Vec<Obstacle<'a>> {
@@ -135,7 +157,14 @@ impl<'a> Comparison<'a> {
             let names = std::iter::once(&field.name).chain(&field.aliases);
             let mut sources = names.filter_map(|name| writer.field(name));
             obstacles.extend(match (sources.next(), sources.next()) {
-                (None, _) if field.default.is_some() => None,
+                (None, _) if field.default.is_some() => {
+                    self.reader_defaults.find_mismatch(field).map(|mismatch| {
+                        obstacle(
+                            &field.name,
+                            format!("the writer lacks this field, and {mismatch}"),
+                        )
+                    })
+                }
                 (None, _) => Some(obstacle(
                     &field.name,
                     "the writer lacks this field, and the reader has no default for it",
@@ -167,9 +196,7 @@ fn is_match(reader: &AvroType, writer: &AvroType) -> bool {
         | (Kind::Bytes, Kind::String)
         | (Kind::String, Kind::Bytes) => true,
         _ if reader.kind.keyword() != writer.kind.keyword() => false,
-        _ => {
-            reader.short_label() == writer.short_label() || reader.aliases.contains(writer.label())
-        }
+        _ => reader.short_label() == writer.short_label() || reader.has_alias_for(writer),
     }
 }
 

@@ -1,10 +1,11 @@
 //! The logical types that have a readable text: decimals, UUIDs, dates and times.
 
 use apache_avro::{BigDecimal, Decimal, Uuid};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use time::{Date, Month, OffsetDateTime};
 
 use super::schema::Kind;
+use crate::ordered_json::{OrderedJson, OrderedObject};
 
 /// The key of the object that holds a decimal or UUID as bytes. No type can have this name.
 pub(super) const RAW_BYTES_KEY: &str = "$bytes";
@@ -31,13 +32,11 @@ pub(super) enum LogicalType {
 
 impl LogicalType {
     /// Returns the logical type of a type. The specification says to ignore an invalid one.
-    pub(super) fn of(kind: &Kind, attributes: &Map<String, Value>) -> Option<Self> {
-        Some(match (attributes.get("logicalType")?.as_str()?, kind) {
+    pub(super) fn of(kind: &Kind, attributes: &OrderedObject) -> Option<Self> {
+        Some(match (attributes.get_text("logicalType")?, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed { size: 1..=DECIMAL_BYTES_MAX }) => {
-                let to_count = |value: &Value| usize::try_from(value.as_u64()?).ok();
-                let precision = to_count(attributes.get("precision")?)?;
-                let scale = attributes.get("scale").map_or(Some(0), to_count)?;
-                if !(scale.max(1)..=DECIMAL_DIGITS_MAX).contains(&precision) {
+                let (precision, scale) = decimal_digits(attributes)?;
+                if precision > DECIMAL_DIGITS_MAX {
                     return None;
                 }
                 Self::Decimal { precision, scale }
@@ -144,6 +143,14 @@ impl LogicalType {
         let padding = vec![sign_byte; size.unwrap_or(0).saturating_sub(bytes.len())];
         Some([padding, bytes].concat())
     }
+}
+
+/// Returns the precision and the scale of a decimal, if they are valid.
+pub(super) fn decimal_digits(attributes: &OrderedObject) -> Option<(usize, usize)> {
+    let to_count = |json: &OrderedJson| usize::try_from(json.to_value().as_u64()?).ok();
+    let precision = to_count(attributes.get("precision")?)?;
+    let scale = attributes.get("scale").map_or(Some(0), to_count)?;
+    (precision >= scale.max(1)).then_some((precision, scale))
 }
 
 /// Returns the digits of a string or number, unless the JSON parser may have changed one of the

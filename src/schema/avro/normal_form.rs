@@ -4,10 +4,11 @@
 //! in the order of first use. Everywhere else, a named type is its position in that list. So it
 //! doesn't matter where a type is defined, or whether an import defines it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
+use super::logical::LogicalType;
 use super::schema::{AvroSchema, Kind, TypeId};
 use crate::json_text::normal_json;
 
@@ -26,7 +27,6 @@ pub(super) fn is_same_definition(schema: &AvroSchema, (first, second): (TypeId, 
     normal_json(printer.print_definition(first)) == normal_json(printer.print_definition(second))
 }
 
-#[derive(PartialEq)]
 enum Docs {
     Kept,
     Dropped,
@@ -67,25 +67,41 @@ impl<'a> Printer<'a> {
             Kind::Record(record) => {
                 let fields = record.fields.iter().map(|field| {
                     let field_type = self.print_use(field.type_id);
-                    let attributes = self.print_attributes(&field.attributes);
+                    let aliases = BTreeSet::from_iter(&field.aliases);
+                    let (doc, attributes) =
+                        (self.print_doc(field.doc.as_deref()), field.attributes.to_map());
                     // As a list, a default of null differs from no default.
                     let default = field.default.as_slice();
-                    json!([field.name, field_type, default, field.aliases, attributes])
+                    json!([field.name, field_type, default, aliases, doc, field.order, attributes])
                 });
                 fields.collect()
             }
             _ => Value::Null,
         };
 
-        let attributes = self.print_attributes(&avro_type.attributes);
-        json!([avro_type.kind.keyword(), avro_type.name, content, avro_type.aliases, attributes])
+        // Go's library omits a decimal's default scale when it prints a schema.
+        let mut attributes = avro_type.attributes.to_map();
+        if matches!(avro_type.logical_type, Some(LogicalType::Decimal { scale: 0, .. })) {
+            attributes.remove("scale");
+        }
+
+        let aliases = BTreeSet::from_iter(&avro_type.aliases);
+        let doc = self.print_doc(avro_type.doc.as_deref());
+        json!([
+            avro_type.kind.declared_keyword(),
+            avro_type.name,
+            content,
+            aliases,
+            doc,
+            attributes
+        ])
     }
 
-    fn print_attributes(&self, attributes: &Map<String, Value>) -> Value {
-        let mut attributes = attributes.clone();
-        if self.docs == Docs::Dropped {
-            attributes.remove("doc");
+    /// An empty documentation counts as none, because some libraries omit it when they print.
+    fn print_doc(&self, doc: Option<&str>) -> Value {
+        match self.docs {
+            Docs::Kept => doc.unwrap_or_default().into(),
+            Docs::Dropped => Value::Null,
         }
-        attributes.into()
     }
 }

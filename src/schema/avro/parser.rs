@@ -1,22 +1,22 @@
 //! The parser of Avro schemas.
 //!
 //! It accepts what any recent version of Java's library accepts: a name may be used before its
-//! definition, a definition may be repeated, and a namespace may contain any character. It recurses
-//! only into the JSON, whose parser limits the depth.
+//! definition, a definition may be repeated, a namespace may contain any character, and the JSON
+//! may have comments. It recurses only into the JSON, whose parser limits the depth.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+use super::comments::blank_comments;
 use super::defaults::check_defaults;
 use super::field_error::FieldError;
 use super::logical::LogicalType;
 use super::normal_form::is_same_definition;
 use super::schema::{AvroSchema, AvroType, Field, Kind, Record, TypeId, split_name};
-use crate::json_text::{excerpt, parse_json};
+use crate::json_text::excerpt;
+use crate::ordered_json::{OrderedJson, OrderedObject};
 use crate::{SchemaError, SchemaSource, Strictness};
-
-type Object = Map<String, Value>;
 
 /// The keys that are no custom attributes. Java drops them from a type that has no use for them.
 const TYPE_KEYS: [&str; 10] =
@@ -32,10 +32,12 @@ pub(super) fn parse_schema(
     strictness: Strictness,
 ) -> Result<AvroSchema, SchemaError> {
     let mut parser = Parser::default();
+    let mut import_roots = Vec::new();
     for import in &source.imports {
-        parser.parse_text(&import.text).map_err(|error| {
+        let root = parser.parse_text(&import.text).map_err(|error| {
             SchemaError::new(format!("in the reference `{}`: {error}", excerpt(&import.name)))
         })?;
+        import_roots.push(root);
     }
 
     parser.is_strict = strictness == Strictness::New;
@@ -45,7 +47,7 @@ pub(super) fn parse_schema(
         let name = excerpt(name);
         SchemaError::new(format!("the type `{name}` is unknown: define it, or add a reference"))
     })?;
-    let schema = AvroSchema { types, root };
+    let schema = AvroSchema { types, root, import_roots };
 
     if strictness == Strictness::New {
         let mut repetitions = parser.repetitions.into_iter();
@@ -73,18 +75,18 @@ struct Parser {
 
 impl Parser {
     fn parse_text(&mut self, text: &str) -> Result<TypeId, SchemaError> {
-        let json = parse_json(text.as_bytes(), "the schema")?;
+        let json = OrderedJson::parse(&blank_comments(text), "the schema")?;
         Ok(self.parse_type(&json, "")?)
     }
 
-    fn parse_type(&mut self, json: &Value, namespace: &str) -> Result<TypeId, FieldError> {
+    fn parse_type(&mut self, json: &OrderedJson, namespace: &str) -> Result<TypeId, FieldError> {
         match json {
-            Value::String(name) => self.look_up(name, namespace),
-            Value::Array(branches) => self.parse_union(branches, namespace),
-            Value::Object(object) => self.parse_object(object, namespace),
+            OrderedJson::Scalar(Value::String(name)) => self.look_up(name, namespace),
+            OrderedJson::Array(branches) => self.parse_union(branches, namespace),
+            OrderedJson::Object(object) => self.parse_object(object, namespace),
             _ => {
-                Err(format!("{} is not a type: use a name, an object or a list", excerpt(json))
-                    .into())
+                let json = excerpt(json.to_value());
+                Err(format!("{json} is not a type: use a name, an object or a list").into())
             }
         }
     }
@@ -100,7 +102,11 @@ impl Parser {
         Ok(known.unwrap_or_else(|| self.declare(&full_name)))
     }
 
-    fn parse_union(&mut self, branches: &[Value], namespace: &str) -> Result<TypeId, FieldError> {
+    fn parse_union(
+        &mut self,
+        branches: &[OrderedJson],
+        namespace: &str,
+    ) -> Result<TypeId, FieldError> {
         let mut ids = Vec::new();
         let mut labels = HashSet::new();
         for branch in branches {
@@ -120,11 +126,19 @@ impl Parser {
         Ok(self.add(Ok(AvroType::plain(Kind::Union(ids)))))
     }
 
-    fn parse_object(&mut self, object: &Object, namespace: &str) -> Result<TypeId, FieldError> {
+    fn parse_object(
+        &mut self,
+        object: &OrderedObject,
+        namespace: &str,
+    ) -> Result<TypeId, FieldError> {
         let keyword = match require(object, "type")? {
-            Value::String(keyword) => keyword.as_str(),
+            OrderedJson::Scalar(Value::String(keyword)) => keyword.as_str(),
             nested if !self.is_strict => return self.parse_type(nested, namespace),
-            other => return Err(format!("`type` must be a name, not {}", excerpt(other)).into()),
+            other => {
+                return Err(
+                    format!("`type` must be a name, not {}", excerpt(other.to_value())).into()
+                );
+            }
         };
 
         let kind = match keyword {
@@ -143,11 +157,11 @@ impl Parser {
 
     fn parse_named(
         &mut self,
-        object: &Object,
+        object: &OrderedObject,
         keyword: &str,
         outer_namespace: &str,
     ) -> Result<TypeId, FieldError> {
-        let namespace = object.get("namespace").and_then(Value::as_str).unwrap_or(outer_namespace);
+        let namespace = object.get_text("namespace").unwrap_or(outer_namespace);
         let full_name = qualify(require_text(object, "name")?, namespace)?;
         let (namespace, short_name) = split_name(&full_name);
         self.check_name(short_name)?;
@@ -166,13 +180,10 @@ impl Parser {
             _ => Kind::Record(self.parse_record(object, namespace)?),
         };
         let mut named = with_attributes(kind, object);
-        for alias in self.parse_aliases(object)? {
-            named.aliases.insert(qualify(&alias, namespace)?);
-        }
-        copy_doc(object, &mut named.attributes);
-        if keyword == "error" {
-            named.attributes.insert("type".to_owned(), keyword.into());
-        }
+        let aliases =
+            self.parse_aliases(object)?.into_iter().map(|alias| qualify(&alias, namespace));
+        named.aliases = without_repetitions(aliases.collect::<Result<_, _>>()?);
+        named.doc = object.get_text("doc").map(str::to_owned);
         named.name = Some(full_name);
 
         // The last definition counts, so that a schema's own text overrides that of an import.
@@ -186,9 +197,9 @@ impl Parser {
         Ok(id)
     }
 
-    fn parse_enum(&self, object: &Object) -> Result<Kind, FieldError> {
+    fn parse_enum(&self, object: &OrderedObject) -> Result<Kind, FieldError> {
         let symbols = parse_texts(require(object, "symbols")?, "symbols")?;
-        let default = object.get("default").and_then(Value::as_str).map(str::to_owned);
+        let default = object.get_text("default").map(str::to_owned);
 
         if self.is_strict {
             let mut seen = HashSet::new();
@@ -206,10 +217,17 @@ impl Parser {
         Ok(Kind::Enum { symbols, default })
     }
 
-    fn parse_record(&mut self, object: &Object, namespace: &str) -> Result<Record, FieldError> {
-        let mut record = Record::default();
+    fn parse_record(
+        &mut self,
+        object: &OrderedObject,
+        namespace: &str,
+    ) -> Result<Record, FieldError> {
+        let is_error = object.get_text("type") == Some("error");
+        let mut record = Record { is_error, ..Record::default() };
         for field in require(object, "fields")?.as_array().ok_or("`fields` must be a list")? {
-            let field = field.as_object().ok_or("each of `fields` must be an object")?;
+            let OrderedJson::Object(field) = field else {
+                return Err("each of `fields` must be an object".into());
+            };
             let name = require_text(field, "name")?;
             if record.index_by_name.insert(name.to_owned(), record.fields.len()).is_some() {
                 return Err(FieldError::from("the record has this field twice").within(name));
@@ -220,35 +238,53 @@ impl Parser {
         Ok(record)
     }
 
-    fn parse_field(&mut self, object: &Object, namespace: &str) -> Result<Field, FieldError> {
+    fn parse_field(
+        &mut self,
+        object: &OrderedObject,
+        namespace: &str,
+    ) -> Result<Field, FieldError> {
         let name = require_text(object, "name")?;
         self.check_name(name)?;
 
-        let mut attributes = custom_attributes(object, &FIELD_KEYS);
-        copy_doc(object, &mut attributes);
-        match object.get("order").and_then(Value::as_str).map(str::to_lowercase).as_deref() {
-            None | Some("ascending") => {}
+        let order = match object.get_text("order").map(str::to_lowercase).as_deref() {
+            None | Some("ascending") => None,
             Some(order) if self.is_strict && !["descending", "ignore"].contains(&order) => {
                 return Err("`order` must be ascending, descending or ignore".into());
             }
-            Some(order) => _ = attributes.insert("order".to_owned(), order.into()),
-        }
+            Some(order) => Some(order.to_owned()),
+        };
+        let type_id = self.parse_type(require(object, "type")?, namespace)?;
+        let written_default = object.get("default").map(|json| self.parse_default(json, type_id));
 
         Ok(Field {
             name: name.to_owned(),
-            type_id: self.parse_type(require(object, "type")?, namespace)?,
-            aliases: self.parse_aliases(object)?,
-            default: object.get("default").cloned(),
-            attributes,
+            type_id,
+            aliases: without_repetitions(self.parse_aliases(object)?),
+            default: written_default.as_ref().map(OrderedJson::to_value),
+            written_default,
+            doc: object.get_text("doc").map(str::to_owned),
+            order,
+            attributes: object.without(&FIELD_KEYS),
         })
     }
 
+    /// Returns a field's default. Like Java, it takes the quotes off a float or a double.
+    fn parse_default(&self, json: &OrderedJson, type_id: TypeId) -> OrderedJson {
+        if let Ok(AvroType { kind: Kind::Float | Kind::Double, .. }) = &self.types[type_id.0]
+            && let Some(Ok(number)) = json.as_str().map(str::parse::<f64>)
+            && number.is_finite()
+        {
+            return OrderedJson::Number(format!("{number:e}"));
+        }
+        json.clone()
+    }
+
     /// Returns the aliases of a type or field. They may be invalid names, to rename those.
-    fn parse_aliases(&self, object: &Object) -> Result<BTreeSet<String>, FieldError> {
+    fn parse_aliases(&self, object: &OrderedObject) -> Result<Vec<String>, FieldError> {
         match object.get("aliases").map(|aliases| parse_texts(aliases, "aliases")) {
-            Some(Ok(aliases)) => Ok(aliases.into_iter().collect()),
+            Some(Ok(aliases)) => Ok(aliases),
             Some(Err(error)) if self.is_strict => Err(error),
-            _ => Ok(BTreeSet::new()),
+            _ => Ok(Vec::new()),
         }
     }
 
@@ -290,50 +326,41 @@ fn qualify(name: &str, namespace: &str) -> Result<String, FieldError> {
     Ok(if namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") })
 }
 
-fn with_attributes(kind: Kind, object: &Object) -> AvroType {
-    let mut attributes = custom_attributes(object, &TYPE_KEYS);
+fn with_attributes(kind: Kind, object: &OrderedObject) -> AvroType {
+    let mut attributes = object.without(&TYPE_KEYS);
     if matches!(kind, Kind::Enum { .. }) {
-        attributes.remove("default");
+        attributes = attributes.without(&["default"]);
     }
 
-    // Go's library omits a decimal's default scale when it prints a schema.
     let logical_type = LogicalType::of(&kind, &attributes);
-    if matches!(logical_type, Some(LogicalType::Decimal { scale: 0, .. })) {
-        attributes.remove("scale");
-    }
     AvroType { attributes, logical_type, ..AvroType::plain(kind) }
 }
 
-fn custom_attributes(object: &Object, reserved_keys: &[&str]) -> Object {
-    let custom = object.iter().filter(|(key, _)| !reserved_keys.contains(&key.as_str()));
-    custom.map(|(key, value)| (key.clone(), value.clone())).collect()
+fn without_repetitions(mut names: Vec<String>) -> Vec<String> {
+    let mut seen = HashSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    names
 }
 
-/// Copies the documentation, unless it is empty: some libraries omit that when they print.
-fn copy_doc(object: &Object, attributes: &mut Object) {
-    if let Some(doc) = object.get("doc").and_then(Value::as_str).filter(|doc| !doc.is_empty()) {
-        attributes.insert("doc".to_owned(), doc.into());
-    }
-}
-
-fn parse_size(object: &Object) -> Result<usize, FieldError> {
-    let size = require(object, "size")?.as_i64().and_then(|size| i32::try_from(size).ok());
+fn parse_size(object: &OrderedObject) -> Result<usize, FieldError> {
+    let size =
+        require(object, "size")?.to_value().as_i64().and_then(|size| i32::try_from(size).ok());
     let size = size.and_then(|size| usize::try_from(size).ok());
     size.ok_or_else(|| "`size` must be a number of bytes below 2 GiB".into())
 }
 
-fn parse_texts(json: &Value, key: &str) -> Result<Vec<String>, FieldError> {
-    let to_text = |item: &Value| item.as_str().map(str::to_owned);
+fn parse_texts(json: &OrderedJson, key: &str) -> Result<Vec<String>, FieldError> {
+    let to_text = |item: &OrderedJson| item.as_str().map(str::to_owned);
     let texts = json.as_array().and_then(|items| items.iter().map(to_text).collect());
     texts.ok_or_else(|| format!("`{key}` must be a list of strings").into())
 }
 
-fn require<'a>(object: &'a Object, key: &str) -> Result<&'a Value, FieldError> {
+fn require<'a>(object: &'a OrderedObject, key: &str) -> Result<&'a OrderedJson, FieldError> {
     object.get(key).ok_or_else(|| {
-        format!("`{key}` is missing in {}", excerpt(Value::Object(object.clone()))).into()
+        format!("`{key}` is missing in {}", excerpt(Value::Object(object.to_map()))).into()
     })
 }
 
-fn require_text<'a>(object: &'a Object, key: &str) -> Result<&'a str, FieldError> {
+fn require_text<'a>(object: &'a OrderedObject, key: &str) -> Result<&'a str, FieldError> {
     require(object, key)?.as_str().ok_or_else(|| format!("`{key}` must be a string").into())
 }

@@ -1,19 +1,22 @@
 //! A parsed Avro schema: a table of types that refer to each other by index.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::ops::Index;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::logical::LogicalType;
-use super::{compatibility, normal_form, parser, resolved};
+use super::{compatibility, normal_form, parser, print};
 use crate::json_text::excerpt;
+use crate::ordered_json::{OrderedJson, OrderedObject};
 use crate::{SchemaError, SchemaSource, Strictness};
 
 /// An Avro schema with the types of all its references.
 pub struct AvroSchema {
     pub(super) types: Vec<AvroType>,
     pub(super) root: TypeId,
+    /// The outermost type of each import.
+    pub(super) import_roots: Vec<TypeId>,
 }
 
 impl AvroSchema {
@@ -28,12 +31,21 @@ impl AvroSchema {
         normal_form::print_normal_form(self)
     }
 
-    /// Returns the text of this schema with its references inlined.
-    pub(crate) fn print_resolved(&self) -> Result<String, SchemaError> {
-        resolved::print_resolved(self)
+    /// Returns the text that Confluent stores. It names the outermost type of each import, and has
+    /// the definitions of all other types that it uses.
+    pub(crate) fn print_canonical(&self) -> Result<String, SchemaError> {
+        print::print_schema(self, &self.import_roots)
     }
 
-    pub(crate) fn reasons_against_reading(&self, writer: &Self) -> Vec<String> {
+    /// Returns the text of this schema with its references inlined.
+    pub(crate) fn print_resolved(&self) -> Result<String, SchemaError> {
+        print::print_schema(self, &[])
+    }
+
+    pub(crate) fn reasons_against_reading(
+        &self,
+        writer: &Self,
+    ) -> Result<Vec<String>, SchemaError> {
         compatibility::Comparison::new(self, writer).into_reasons()
     }
 
@@ -63,10 +75,11 @@ pub(super) struct AvroType {
     pub(super) kind: Kind,
     /// The full name of a record, enum or fixed type.
     pub(super) name: Option<String>,
-    /// The full names by which a writer may know the type.
-    pub(super) aliases: BTreeSet<String>,
-    /// The documentation, the logical type and the custom attributes.
-    pub(super) attributes: Map<String, Value>,
+    /// The full names by which a writer may know the type, each once.
+    pub(super) aliases: Vec<String>,
+    pub(super) doc: Option<String>,
+    /// The logical type and the custom attributes.
+    pub(super) attributes: OrderedObject,
     pub(super) logical_type: Option<LogicalType>,
 }
 
@@ -76,8 +89,9 @@ impl AvroType {
         Self {
             kind,
             name: None,
-            aliases: BTreeSet::new(),
-            attributes: Map::new(),
+            aliases: Vec::new(),
+            doc: None,
+            attributes: OrderedObject::default(),
             logical_type: None,
         }
     }
@@ -90,6 +104,11 @@ impl AvroType {
     /// Returns the label without its namespace.
     pub(super) fn short_label(&self) -> &str {
         split_name(self.label()).1
+    }
+
+    /// Returns whether one of the aliases is the full name of `other`.
+    pub(super) fn has_alias_for(&self, other: &Self) -> bool {
+        self.aliases.iter().any(|alias| alias == other.label())
     }
 
     /// Returns words for a message, such as `int` or `record shop.Order`.
@@ -133,6 +152,18 @@ impl Kind {
         primitives.into_iter().find(|kind| kind.keyword() == name)
     }
 
+    pub(super) fn is_primitive(&self) -> bool {
+        Self::primitive(self.keyword()).is_some()
+    }
+
+    /// Returns the value of `type` in the definition.
+    pub(super) fn declared_keyword(&self) -> &'static str {
+        match self {
+            Self::Record(Record { is_error: true, .. }) => "error",
+            _ => self.keyword(),
+        }
+    }
+
     pub(super) fn keyword(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -158,6 +189,8 @@ impl Kind {
 pub(super) struct Record {
     pub(super) fields: Vec<Field>,
     pub(super) index_by_name: HashMap<String, usize>,
+    /// Whether it is declared as an `error`, which is read and written like any record.
+    pub(super) is_error: bool,
 }
 
 impl Record {
@@ -170,11 +203,16 @@ impl Record {
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) type_id: TypeId,
-    pub(super) aliases: BTreeSet<String>,
+    /// Each alias occurs once.
+    pub(super) aliases: Vec<String>,
     /// `Some(Value::Null)` is a default of null.
     pub(super) default: Option<Value>,
-    /// The documentation, the sort order and the custom attributes.
-    pub(super) attributes: Map<String, Value>,
+    /// The same default, for printing.
+    pub(super) written_default: Option<OrderedJson>,
+    pub(super) doc: Option<String>,
+    /// The sort order in lower case, unless it is ascending.
+    pub(super) order: Option<String>,
+    pub(super) attributes: OrderedObject,
 }
 
 /// Splits a full name into its namespace, which may be empty, and its last part.

@@ -23,8 +23,8 @@ fn normal_form(schema: &Value, imports: &[Value]) -> String {
     String::from_utf8(parse(schema, imports).unwrap().normal_form()).unwrap()
 }
 
-fn reasons(reader: &Value, writer: &Value) -> Vec<String> {
-    parse(reader, &[]).unwrap().reasons_against_reading(&parse(writer, &[]).unwrap())
+pub(super) fn reasons(reader: &Value, writer: &Value) -> Vec<String> {
+    parse(reader, &[]).unwrap().reasons_against_reading(&parse(writer, &[]).unwrap()).unwrap()
 }
 
 fn with_field(field_type: Value) -> Value {
@@ -188,7 +188,9 @@ fn shared_and_chained_types_take_bounded_time_and_stack() {
 
     let long_chain = chain(1500, "int");
     assert!(normal_form(&long_chain, &[]).contains("T1499"));
-    assert!(reasons(&long_chain, &long_chain)[0].ends_with("nested too deeply to be compared"));
+    let parsed = parse(&long_chain, &[]).unwrap();
+    let error = parsed.reasons_against_reading(&parsed).unwrap_err().0;
+    assert!(error.ends_with("nested too deeply to be compared"), "{error}");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Compares pairs of schemas, for tests that have another implementation as their oracle.
 //!
 //! Each line of the input is `{"type":"AVRO","reader":TEXT,"writer":TEXT}`. Each line of the output
-//! is `{"reasons":[…],"is_equal":false}` or `{"error":…}`.
+//! is `{"reasons":[…],"is_equal":false,"canonical_reader":TEXT}` or `{"error":…}`.
 
 use std::error::Error;
 use std::io::{BufWriter, Write, stdin, stdout};
@@ -35,7 +35,8 @@ fn compare(pair: SchemaPair) -> Result<Value, SchemaError> {
     let (reader, writer) = (parse(pair.reader)?, parse(pair.writer)?);
 
     Ok(json!({
-        "reasons": reader.reasons_against_reading(&writer),
+        "reasons": reader.reasons_against_reading(&writer)?,
         "is_equal": reader.normal_form() == writer.normal_form(),
+        "canonical_reader": reader.canonical_text(),
     }))
 }

@@ -11,21 +11,17 @@ use serde_json::Value;
 
 use crate::json_text::{REASON_COUNT_MAX, at_path, excerpt, join_path};
 
-/// The beginning of a reason that is no proof of an incompatibility.
-pub(super) const UNDECIDED: &str = "compatibility could not be decided, so it is not assumed";
+/// The beginning of a message that is no proof of an incompatibility.
+pub(super) const UNDECIDED: &str = "compatibility could not be decided";
 
 /// The bounds on the search. Beyond them, a reason names an outer property instead of an inner one.
 const COMPARISON_COUNT_MAX: usize = 2000;
 const DEPTH_MAX: usize = 32;
 
-/// Returns at least one reason for a verdict other than "yes".
-pub(super) fn explain_refusal(
-    reader: &CanonicalSchema,
-    writer: &CanonicalSchema,
-    verdict: Containment,
-) -> Vec<String> {
+/// Returns at least one reason, for a pair whose verdict is "no".
+pub(super) fn explain_refusal(reader: &CanonicalSchema, writer: &CanonicalSchema) -> Vec<String> {
     let mut search = Search::default();
-    search.explain("", SchemaPair { reader, writer }, verdict);
+    search.explain("", SchemaPair { reader, writer }, Containment::No);
     search.reasons
 }
 
@@ -122,7 +118,8 @@ impl Search {
     fn compare_objects(&mut self, path: &str, reader: &ObjectRules, writer: &ObjectRules) {
         let always_written: HashSet<_> = writer.required.iter().collect();
         for name in reader.required.iter().filter(|name| !always_written.contains(name)) {
-            let message = "the reader requires it and has no default, but the writer may omit it";
+            let message =
+                "the reader requires it and has no valid default, but the writer may omit it";
             self.reasons.push(at_path(&join_path(path, name), message));
         }
 

@@ -10,8 +10,8 @@ use std::rc::Rc;
 
 use jsonschema::canonical::{self, CanonicalSchema};
 use jsonschema::{Draft, Registry, Validator, uri};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Map, Value};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde_json::{Map, Value, json};
 
 use crate::SchemaError;
 use crate::json_text::excerpt;
@@ -54,6 +54,8 @@ pub(super) struct LinkedSchema {
     scope: &'static str,
     root: Value,
     imports: Vec<Value>,
+    /// The draft of each document. Document 0 is the root, and the imports follow it.
+    drafts: Vec<Draft>,
     /// The first `$ref` that names nothing.
     unresolved: Option<String>,
 }
@@ -65,6 +67,7 @@ impl LinkedSchema {
             scope,
             root: root.clone(),
             imports: imports.iter().map(|import| import.json.clone()).collect(),
+            drafts: Vec::new(),
             unresolved: None,
         };
 
@@ -83,8 +86,10 @@ impl LinkedSchema {
         }
 
         let mut references = Vec::new();
+        let mut drafts = Vec::new();
         for (document, (json, base)) in linked.documents_mut().zip(bases).enumerate() {
             let draft = detect_draft(json).unwrap_or(root_draft);
+            drafts.push(draft);
             let resource =
                 Resource { base, location: Location { document, pointer: String::new() } };
             targets.collect(json, draft, resource, &mut references);
@@ -103,16 +108,56 @@ impl LinkedSchema {
                 None => _ = unresolved.get_or_insert_with(|| text.clone()),
             }
         });
-        Self { unresolved, ..linked }
+        Self { drafts, unresolved, ..linked }
+    }
+
+    pub(super) fn root(&self) -> &Value {
+        &self.root
+    }
+
+    pub(super) fn draft_of(&self, document: usize) -> Draft {
+        self.drafts[document]
+    }
+
+    /// Returns the document and the subschema that a linked `$ref` within `document` names.
+    pub(super) fn follow(&self, document: usize, reference: &str) -> Option<(usize, &Value)> {
+        let (uri, fragment) = reference.split_once('#')?;
+        let document = match uri.rsplit_once('/') {
+            Some((_, index)) => {
+                index.parse().ok().filter(|&i| uri == document_uri(self.scope, i))?
+            }
+            None => uri.is_empty().then_some(document)?,
+        };
+
+        let json = std::iter::once(&self.root).chain(&self.imports).nth(document)?;
+        Some((document, json.pointer(&percent_decode_str(fragment).decode_utf8().ok()?)?))
     }
 
     /// Calls `edit` for each subschema of each document, with its JSON pointer.
     pub(super) fn edit_subschemas(&mut self, mut edit: impl FnMut(&mut Map<String, Value>, &str)) {
-        for json in self.documents_mut() {
+        self.edit_subschemas_by_document(|object, _, pointer| edit(object, pointer));
+    }
+
+    /// Calls `edit` for each subschema, with the index of its document and its JSON pointer.
+    pub(super) fn edit_subschemas_by_document(
+        &mut self,
+        mut edit: impl FnMut(&mut Map<String, Value>, usize, &str),
+    ) {
+        for (document, json) in self.documents_mut().enumerate() {
             walk_subschemas(json, &mut String::new(), &(), &mut |object, pointer, ()| {
-                edit(object, pointer);
+                edit(object, document, pointer);
                 None
             });
+        }
+    }
+
+    /// Returns a function that compiles one subschema, given its document and its JSON pointer.
+    pub(super) fn subschema_compiler(&self) -> impl Fn(usize, &str) -> Option<Validator> {
+        let registry = self.build_registry().ok();
+        move |document, pointer| {
+            let uri = format!("{}#{}", document_uri(self.scope, document), percent_encode(pointer));
+            let options = jsonschema::options().offline().with_registry(registry.as_ref()?);
+            options.build(&json!({ "$ref": uri })).ok()
         }
     }
 
@@ -284,7 +329,7 @@ fn walk_subschemas<S>(
     }
 }
 
-fn push_pointer_step(pointer: &mut String, key: &str) {
+pub(super) fn push_pointer_step(pointer: &mut String, key: &str) {
     pointer.push('/');
     pointer.push_str(&key.replace('~', "~0").replace('/', "~1").replace('%', "%25"));
 }

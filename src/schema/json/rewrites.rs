@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use jsonschema::PatternOptions;
+use jsonschema::{PatternOptions, Validator};
 use serde_json::{Map, Value, json};
 
-use super::linker::LinkedSchema;
+use super::linker::{LinkedSchema, push_pointer_step};
 
 /// The keywords that only describe a schema.
 const ANNOTATIONS: [&str; 3] = ["$comment", "description", "title"];
@@ -62,7 +62,22 @@ pub(super) fn allow_overlapping_branches(reader: &mut LinkedSchema) {
     });
 }
 
-/// Makes the properties with defaults optional, because a reader can fill them in.
+/// Removes the bounds that leave room beyond an `i64`, such as the maximum of a `u64`, because
+/// `jsonschema` compares no schema that has one on an integer. The schema then accepts more.
+pub(super) fn drop_huge_bounds(schema: &mut LinkedSchema) {
+    schema.edit_subschemas(|object, _| {
+        object.retain(|keyword, bound| {
+            let sign = match keyword.as_str() {
+                "maximum" | "exclusiveMaximum" => 1.0,
+                "minimum" | "exclusiveMinimum" => -1.0,
+                _ => return true,
+            };
+            bound.is_i64() || bound.as_f64().is_none_or(|bound| bound * sign < 2_f64.powi(63))
+        });
+    });
+}
+
+/// Makes the properties with valid defaults optional, because a reader can fill them in.
 ///
 /// Within an `if` or a `not`, `required` is a test and no demand, so it stays. If such a test has a
 /// reference, any part may belong to it, so nothing changes.
@@ -74,14 +89,20 @@ pub(super) fn drop_required_with_defaults(reader: &mut LinkedSchema) {
             is_in_test(pointer) && REFERENCES.iter().any(|&keyword| object.contains_key(keyword));
     });
 
-    reader.edit_subschemas(|object, pointer| {
+    let original = reader.clone();
+    let compile = original.subschema_compiler();
+    reader.edit_subschemas_by_document(|object, document, pointer| {
         if has_reference_in_test || is_in_test(pointer) {
             return;
         }
         let Some(Value::Array(mut required)) = object.get("required").cloned() else { return };
-        let default_of =
-            |name: &Value| object.get("properties")?.get(name.as_str()?)?.get("default");
-        required.retain(|name| default_of(name).is_none());
+        let is_default_valid = |name: &str| {
+            let default = object.get("properties")?.get(name)?.get("default")?;
+            let mut property = format!("{pointer}/properties");
+            push_pointer_step(&mut property, name);
+            Some(compile(document, &property)?.is_valid(default))
+        };
+        required.retain(|name| name.as_str().and_then(is_default_valid) != Some(true));
 
         // Draft 4 doesn't allow an empty list.
         if required.is_empty() {
@@ -128,8 +149,7 @@ fn implied_properties(
     for (pattern, schema) in
         object.get("patternProperties").and_then(Value::as_object).into_iter().flatten()
     {
-        let options = jsonschema::options().offline().with_pattern_options(PatternOptions::regex());
-        patterns.push((options.build(&json!({ "pattern": pattern })).ok()?, schema));
+        patterns.push((compile_pattern(pattern)?, schema));
     }
 
     let additional = object.get("additionalProperties").filter(|schema| schema.is_object());
@@ -141,4 +161,10 @@ fn implied_properties(
         Some((name.clone(), schema.clone()))
     });
     Some(implied.collect())
+}
+
+/// Returns the validator of the strings that match a pattern, unless that needs backtracking.
+pub(super) fn compile_pattern(pattern: &str) -> Option<Validator> {
+    let options = jsonschema::options().offline().with_pattern_options(PatternOptions::regex());
+    options.build(&json!({ "pattern": pattern })).ok()
 }

@@ -4,13 +4,17 @@ use jsonschema::Validator;
 use jsonschema::canonical::{CanonicalSchema, CanonicalView, Containment};
 use serde_json::{Value, json};
 
+use super::doubt::describe_doubt;
 use super::explanation::{UNDECIDED, explain_refusal};
 use super::linker::{Document, LinkedSchema};
+use super::proof::Proof;
 use super::rewrites::{
-    allow_overlapping_branches, drop_annotations, drop_required_with_defaults,
+    allow_overlapping_branches, drop_annotations, drop_huge_bounds, drop_required_with_defaults,
     list_properties_of_reader, respell_patterns,
 };
+use super::subschema::Subschema;
 use crate::json_text::{REASON_COUNT_MAX, excerpt, normal_json, parse_json};
+use crate::ordered_json::{FractionStyle, OrderedJson};
 use crate::{SchemaError, SchemaSource, Strictness};
 
 const OVERLAP: &str = "a record may match several branches of a `oneOf` in the reader: use \
@@ -19,6 +23,8 @@ const OVERLAP: &str = "a record may match several branches of a `oneOf` in the r
 /// A JSON Schema with its imports. Without `$schema`, it is of draft 7.
 pub struct JsonSchema {
     root: Value,
+    /// The root as it was written, for printing.
+    written_root: OrderedJson,
     /// In the order of their names.
     imports: Vec<Document>,
 }
@@ -30,7 +36,8 @@ impl JsonSchema {
         source: &SchemaSource,
         strictness: Strictness,
     ) -> Result<Self, SchemaError> {
-        let root = parse_json(source.text.as_bytes(), "the schema")?;
+        let written_root = OrderedJson::parse(&source.text, "the schema")?;
+        let root = written_root.to_value();
         if !root.is_object() && !root.is_boolean() {
             return Err(SchemaError::new("a JSON Schema must be an object, true or false"));
         }
@@ -43,7 +50,7 @@ impl JsonSchema {
         }
         imports.sort_by(|first, second| first.name.cmp(&second.name));
 
-        let schema = Self { root, imports };
+        let schema = Self { root, written_root, imports };
         if strictness == Strictness::New {
             schema.build_validator()?;
         }
@@ -55,49 +62,44 @@ impl JsonSchema {
         normal_json(json!([self.root, imports]))
     }
 
-    pub(crate) fn reasons_against_reading(&self, writer: &Self) -> Vec<String> {
-        // This also passes the schemas that `jsonschema` can't compare.
+    /// Returns the text that Confluent stores.
+    pub(crate) fn print_canonical(&self) -> String {
+        self.written_root.print(FractionStyle::BigDecimal)
+    }
+
+    pub(crate) fn reasons_against_reading(
+        &self,
+        writer: &Self,
+    ) -> Result<Vec<String>, SchemaError> {
+        // This also passes the schemas with dynamic references.
         if self.link_without_annotations() == writer.link_without_annotations() {
-            return Vec::new();
+            return Ok(Vec::new());
         }
-        self.compare(writer).unwrap_or_else(|error| vec![format!("{UNDECIDED}: {error}")])
+
+        let (strict, writer) = (self.link("reader"), writer.link("writer"));
+        let Some(mut doubt) = try_proof(&strict, &writer) else { return Ok(Vec::new()) };
+
+        // Fewer required properties can make two branches of a `oneOf` overlap, and so accept less.
+        // So it is enough that one of both readers accepts the writer's records.
+        let mut relaxed = strict.clone();
+        drop_required_with_defaults(&mut relaxed);
+        if relaxed != strict {
+            let Some(relaxed_doubt) = try_proof(&relaxed, &writer) else { return Ok(Vec::new()) };
+            doubt = relaxed_doubt;
+        }
+
+        let schemas = ComparedSchemas { strict, relaxed, writer };
+        match schemas.compare() {
+            Ok(Some(reasons)) => Ok(reasons),
+            Ok(None) => Err(SchemaError(format!("{UNDECIDED}: {doubt}"))),
+            Err(error) => schemas
+                .refute_without_huge_bounds()
+                .ok_or_else(|| SchemaError(format!("{UNDECIDED}: {doubt}, and {error}"))),
+        }
     }
 
     pub(super) fn build_validator(&self) -> Result<Validator, SchemaError> {
         self.link("schema").build_validator()
-    }
-
-    fn compare(&self, writer: &Self) -> Result<Vec<String>, SchemaError> {
-        let (strict, mut writer) = (self.link("reader"), writer.link("writer"));
-        let mut relaxed = strict.clone();
-        drop_required_with_defaults(&mut relaxed);
-        list_properties_of_reader(&mut writer, strict.clone());
-
-        let writer = canonicalize(&writer, "writer")?;
-        let covers_writer = |reader: &LinkedSchema| {
-            let reader = canonicalize(reader, "reader");
-            reader.is_ok_and(|reader| matches!(reader.covers(&writer), Ok(Containment::Yes)))
-        };
-
-        // Fewer required properties can make two branches of a `oneOf` overlap, and so accept less.
-        if strict != relaxed && covers_writer(&strict) {
-            return Ok(Vec::new());
-        }
-
-        let reader = canonicalize(&relaxed, "reader")?;
-        let verdict = reader.covers(&writer).map_err(|error| SchemaError(excerpt(error)))?;
-        if verdict == Containment::Yes {
-            return Ok(Vec::new());
-        }
-
-        let mut reasons = explain_refusal(&reader, &writer, verdict);
-        let mut overlapping = relaxed.clone();
-        allow_overlapping_branches(&mut overlapping);
-        if overlapping != relaxed && covers_writer(&overlapping) {
-            reasons.insert(0, OVERLAP.to_owned());
-        }
-        reasons.truncate(REASON_COUNT_MAX);
-        Ok(reasons)
     }
 
     fn link(&self, scope: &'static str) -> LinkedSchema {
@@ -110,6 +112,66 @@ impl JsonSchema {
         let mut linked = self.link("schema");
         drop_annotations(&mut linked);
         linked
+    }
+}
+
+/// Returns where the proof fails that `reader` accepts all records of `writer`, if it does.
+fn try_proof(reader: &LinkedSchema, writer: &LinkedSchema) -> Option<String> {
+    let (reader, writer) = (Subschema::root_of(reader), Subschema::root_of(writer));
+    let mut proof = Proof::default();
+    if proof.covers(reader, writer) {
+        return None;
+    }
+    Some(describe_doubt(proof, reader, writer))
+}
+
+/// The schemas that `jsonschema` compares as wholes.
+struct ComparedSchemas {
+    strict: LinkedSchema,
+    /// The reader, without requiring what it has a default for.
+    relaxed: LinkedSchema,
+    writer: LinkedSchema,
+}
+
+impl ComparedSchemas {
+    /// Returns the reasons against reading, or `None` if the comparison is undecided. Fails if
+    /// `jsonschema` can't model a schema.
+    fn compare(&self) -> Result<Option<Vec<String>>, SchemaError> {
+        let mut writer = self.writer.clone();
+        list_properties_of_reader(&mut writer, self.strict.clone());
+        let writer = canonicalize(&writer, "writer")?;
+        let covers_writer = |reader: &LinkedSchema| {
+            let reader = canonicalize(reader, "reader");
+            reader.is_ok_and(|reader| matches!(reader.covers(&writer), Ok(Containment::Yes)))
+        };
+        if self.strict != self.relaxed && covers_writer(&self.strict) {
+            return Ok(Some(Vec::new()));
+        }
+
+        let reader = canonicalize(&self.relaxed, "reader")?;
+        let mut reasons =
+            match reader.covers(&writer).map_err(|error| SchemaError(excerpt(error)))? {
+                Containment::Yes => return Ok(Some(Vec::new())),
+                Containment::Unknown(_) => return Ok(None),
+                Containment::No => explain_refusal(&reader, &writer),
+            };
+
+        let mut overlapping = self.relaxed.clone();
+        allow_overlapping_branches(&mut overlapping);
+        if overlapping != self.relaxed && covers_writer(&overlapping) {
+            reasons.insert(0, OVERLAP.to_owned());
+        }
+        reasons.truncate(REASON_COUNT_MAX);
+        Ok(Some(reasons))
+    }
+
+    /// Returns the reasons that remain without the bounds beyond an `i64`, if some do. Their
+    /// absence proves nothing, because such a bound may have become tighter.
+    fn refute_without_huge_bounds(mut self) -> Option<Vec<String>> {
+        for schema in [&mut self.strict, &mut self.relaxed, &mut self.writer] {
+            drop_huge_bounds(schema);
+        }
+        self.compare().ok()?.filter(|reasons| !reasons.is_empty())
     }
 }
 

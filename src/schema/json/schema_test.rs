@@ -4,7 +4,7 @@ use super::{JsonCodec, JsonSchema};
 use crate::{DecodeLimits, Import, SchemaSource, SchemaType, Strictness};
 
 const LIMITS: DecodeLimits = DecodeLimits { depth_max: 3, items_max: 6, output_bytes_max: 60 };
-const COMPATIBLE: [&str; 0] = [];
+pub(super) const COMPATIBLE: [&str; 0] = [];
 
 fn source(schema: &Value, imports: &[(&str, Value)]) -> SchemaSource {
     let imports =
@@ -16,15 +16,20 @@ fn source(schema: &Value, imports: &[(&str, Value)]) -> SchemaSource {
     }
 }
 
-fn parse(schema: &Value, imports: &[(&str, Value)]) -> JsonSchema {
+pub(super) fn parse(schema: &Value, imports: &[(&str, Value)]) -> JsonSchema {
     JsonSchema::parse(&source(schema, imports), Strictness::New).unwrap()
 }
 
-fn reasons(reader: &Value, writer: &Value) -> Vec<String> {
-    parse(reader, &[]).reasons_against_reading(&parse(writer, &[]))
+pub(super) fn reasons(reader: &Value, writer: &Value) -> Vec<String> {
+    parse(reader, &[]).reasons_against_reading(&parse(writer, &[])).unwrap()
 }
 
-fn closed(properties: Value) -> Value {
+/// Returns the error of a comparison that must be undecided.
+fn doubt(reader: &Value, writer: &Value) -> String {
+    parse(reader, &[]).reasons_against_reading(&parse(writer, &[])).unwrap_err().0
+}
+
+pub(super) fn closed(properties: Value) -> Value {
     json!({"type": "object", "properties": properties, "additionalProperties": false})
 }
 
@@ -45,7 +50,7 @@ fn only_a_new_schema_must_be_valid_and_complete() {
         assert!(error.starts_with(expected), "{error}");
 
         let stored = JsonSchema::parse(&source(&schema, &[]), Strictness::Stored).unwrap();
-        assert_eq!(stored.reasons_against_reading(&stored), COMPATIBLE);
+        assert_eq!(stored.reasons_against_reading(&stored).unwrap(), COMPATIBLE);
     }
 }
 
@@ -94,9 +99,9 @@ fn two_versions_of_one_import_are_compared() {
     let (integer, number) = (with_money("integer"), with_money("number"));
 
     assert_ne!(integer.normal_form(), number.normal_form());
-    assert_eq!(number.reasons_against_reading(&integer), COMPATIBLE);
+    assert_eq!(number.reasons_against_reading(&integer).unwrap(), COMPATIBLE);
     assert_eq!(
-        integer.reasons_against_reading(&number),
+        integer.reasons_against_reading(&number).unwrap(),
         [
             r#"field `price`: the writer allows {"type":"number"}, but the reader allows {"type":"integer"}"#
         ]
@@ -120,9 +125,23 @@ fn a_required_property_needs_a_default() {
     let requiring =
         |property| json!({"type": "object", "properties": {"a": property}, "required": ["a"]});
     assert_eq!(reasons(&requiring(json!({"default": 1})), &closed(json!({}))), COMPATIBLE);
+    for property in [json!({}), json!({"type": "string", "default": null})] {
+        assert_eq!(
+            reasons(&requiring(property), &closed(json!({}))),
+            [
+                "field `a`: the reader requires it and has no valid default, but the writer may omit it"
+            ]
+        );
+    }
+}
+
+#[test]
+fn the_canonical_text_keeps_the_order_of_keys_and_the_digits() {
+    let text = r#"{ "type": "number", "title": "\u00e9", "maximum": 1.50, "minimum": 1e-7 }"#;
+    let source = SchemaSource { text: text.to_owned(), ..source(&json!({}), &[]) };
     assert_eq!(
-        reasons(&requiring(json!({})), &closed(json!({}))),
-        ["field `a`: the reader requires it and has no default, but the writer may omit it"]
+        JsonSchema::parse(&source, Strictness::New).unwrap().print_canonical(),
+        r#"{"type":"number","title":"é","maximum":1.50,"minimum":1E-7}"#
     );
 }
 
@@ -150,7 +169,7 @@ fn a_compatible_reader_validates_every_record_of_the_writer() {
     let mut compatible_count = 0;
     for (reader, writer) in (0..schemas.len()).flat_map(|r| (0..schemas.len()).map(move |w| (r, w)))
     {
-        if !parsed[reader].reasons_against_reading(&parsed[writer]).is_empty() {
+        if parsed[reader].reasons_against_reading(&parsed[writer]) != Ok(Vec::new()) {
             continue;
         }
         for record in records.as_array().unwrap() {
@@ -234,16 +253,19 @@ fn a_pattern_may_have_the_lax_spellings_of_java() {
 #[test]
 fn an_undecided_comparison_is_refused_as_such() {
     let with_pattern = |pattern| closed(json!({"a": {"type": "string", "pattern": pattern}}));
-    let found = reasons(&with_pattern("^(.+)\\1$"), &with_pattern("^(.)\\1$"));
-    assert!(found[0].starts_with("field `a`: compatibility could not be decided"), "{found:?}");
+    assert_eq!(
+        doubt(&with_pattern("^(.+)\\1$"), &with_pattern("^(.)\\1$")),
+        "compatibility could not be decided: field `a`: the reader's `pattern` may refuse a value \
+         of the writer"
+    );
 
     let opaque = |title| {
         let draft = "https://json-schema.org/draft/2020-12/schema";
         json!({"$schema": draft, "title": title, "dependencies": {}, "unevaluatedProperties": false})
     };
     assert_eq!(reasons(&opaque("new"), &opaque("old")), COMPATIBLE);
-    let found = reasons(&opaque("new"), &json!({}));
-    assert!(found[0].starts_with("compatibility could not be decided"), "{found:?}");
+    let found = doubt(&opaque("new"), &json!({}));
+    assert!(found.starts_with("compatibility could not be decided"), "{found:?}");
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! The files that clients import without registering them, apart from `google/protobuf/*`, which
 //! `prost-reflect` has. They declare only names, numbers and types.
 
+/// The file that declares Confluent's options.
+pub(super) const META_FILE: &str = "confluent/meta.proto";
+
 /// Returns the source of a built-in file. Its package is named after its directory.
 pub(super) fn builtin_source(name: &str) -> Option<String> {
     let (_, declarations) = BUILTIN_FILES.iter().find(|file| file.0 == name)?;
@@ -11,7 +14,7 @@ pub(super) fn builtin_source(name: &str) -> Option<String> {
 /// Each file's name and declarations.
 pub(super) const BUILTIN_FILES: &[(&str, &str)] = &[
     (
-        "confluent/meta.proto",
+        META_FILE,
         "import 'google/protobuf/descriptor.proto';
         message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3;
             repeated Rule rules = 4; }

@@ -2,7 +2,7 @@
 //!
 //! A payload begins with the indexes of its message: their count, the index among the file's
 //! messages, and then the index on each level of nesting. All are zigzag varints. A count of 0
-//! stands for the file's first message.
+//! stands for the file's first message. The module `message_order` says which messages count.
 
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{FileDescriptor, MessageDescriptor};
@@ -11,6 +11,7 @@ use super::compile::Compiler;
 use super::decode::decode_message;
 use super::encode::encode_message;
 use super::file::ParsedFile;
+use super::message_order::CompilerOrders;
 use super::wire::decode_zigzag;
 use crate::{DecodeLimits, SchemaError, SchemaSource};
 
@@ -20,13 +21,15 @@ const LISTED_MESSAGE_COUNT_MAX: usize = 20;
 /// The decoder and encoder of the messages in one file.
 pub struct ProtobufCodec {
     file: FileDescriptor,
+    compiler_orders: CompilerOrders,
 }
 
 impl ProtobufCodec {
     pub(crate) fn new(source: &SchemaSource) -> Result<Self, SchemaError> {
         let parsed = ParsedFile::parse(&source.text)?;
-        let file = Compiler::new(&parsed, &source.imports)?.compile(&parsed.body)?;
-        Ok(Self { file })
+        let compiler = Compiler::new(&parsed, &source.imports)?;
+        let file = compiler.compile_for_records(&parsed, &compiler.compile(&parsed.body)?)?;
+        Ok(Self { file, compiler_orders: parsed.compiler_orders })
     }
 
     pub(crate) fn decode(
@@ -64,10 +67,20 @@ impl ProtobufCodec {
 
         let mut message = self.file.messages().nth(read()?)?;
         for _ in 1..count {
-            let nested = message.child_messages().nth(read()?)?;
-            message = nested;
+            message = self.find_nested(&message, read()?)?;
         }
         Some(message)
+    }
+
+    fn find_nested(&self, parent: &MessageDescriptor, index: usize) -> Option<MessageDescriptor> {
+        let nested = parent.child_messages().nth(index)?;
+        if !nested.is_map_entry() {
+            return Some(nested);
+        }
+
+        // No record is the entry of a map. So the writer has counted as a compiler does.
+        let name = self.compiler_orders.get(parent.full_name())?.get(index)?;
+        parent.child_messages().find(|nested| nested.name() == name && !nested.is_map_entry())
     }
 
     /// Returns the message with a full name, or else the only one whose name ends with `name`.

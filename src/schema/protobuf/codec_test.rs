@@ -38,7 +38,7 @@ const GROUPS: &str = "message M {
     }
     extend M { repeated int32 more = 10; }";
 
-fn codec(text: &str) -> ProtobufCodec {
+pub(super) fn codec(text: &str) -> ProtobufCodec {
     ProtobufCodec::new(&source(text, &[])).unwrap()
 }
 
@@ -46,7 +46,7 @@ fn encode(codec: &ProtobufCodec, json: &Json) -> Vec<u8> {
     codec.encode(json.to_string().as_bytes(), None).unwrap()
 }
 
-fn decode(codec: &ProtobufCodec, payload: &[u8]) -> Json {
+pub(super) fn decode(codec: &ProtobufCodec, payload: &[u8]) -> Json {
     serde_json::from_str(&codec.decode(payload, LIMITS).unwrap()).unwrap()
 }
 
@@ -104,7 +104,7 @@ fn a_message_is_selected_by_name_and_recorded_by_its_indexes() {
     let cases: [(_, &[u8]); 5] = [
         ("A", &[0]),
         (".p.B", &[2, 2]),
-        ("p.A.N", &[4, 0, 2]),
+        ("p.A.N", &[4, 0, 0]),
         ("B.N", &[4, 2, 0]),
         ("Deep", &[6, 2, 0, 0]),
     ];
@@ -118,8 +118,9 @@ fn a_message_is_selected_by_name_and_recorded_by_its_indexes() {
         let name = codec.message_name(indexes).unwrap();
         assert_eq!(codec.encode(b"{}", Some(&name)).unwrap(), *indexes, "{name}");
     }
-    assert_eq!(codec.message_name(&[4, 0, 2, 8, 1]).unwrap(), "p.A.N");
+    assert_eq!(codec.message_name(&[4, 0, 0, 8, 1]).unwrap(), "p.A.N");
 
+    assert_eq!(decode(&codec, &[4, 0, 0, 8, 1]), json!({"a": 1}));
     assert_eq!(decode(&codec, &[4, 0, 2, 8, 1]), json!({"a": 1}));
     assert_eq!(decode(&codec, &[2, 0]), json!({"m": {}}));
 
@@ -132,6 +133,14 @@ fn a_message_is_selected_by_name_and_recorded_by_its_indexes() {
     for payload in [&[][..], &[1], &[2, 4], &[2, 1], &[4, 0], &[0xfe, 0xff, 0xff, 0xff, 0x0f, 0]] {
         assert!(codec.decode(payload, LIMITS).unwrap_err().0.contains("indexes"), "{payload:?}");
     }
+}
+
+#[test]
+fn a_file_that_only_imports_another_has_its_messages() {
+    let imports = [("a.proto", "package a; message A {} message B { optional int32 x = 1; }")];
+    let codec = ProtobufCodec::new(&source("import public 'a.proto';", &imports)).unwrap();
+    assert_eq!(codec.encode(br#"{"x": 1}"#, Some("B")).unwrap(), [2, 2, 8, 1]);
+    assert_eq!(decode(&codec, &[2, 2, 8, 1]), json!({"x": 1}));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! Messages are matched by name, and fields by number. The rules are those that users of
 //! Confluent's registry know, so they also refuse some changes that the encoding would allow.
+//! Beyond them, they refuse the changes after which a reader fails, or loses a field.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -28,12 +29,11 @@ pub(super) fn find_incompatibilities(
     }
 
     let mut comparison = Comparison::default();
-    writer.messages().for_each(|message| comparison.enqueue(message));
+    writer.messages().for_each(|message| comparison.enqueue_namesake(message));
     while comparison.reasons.len() < REASON_COUNT_MAX
-        && let Some(written) = comparison.pending.pop_front()
+        && let Some((name, written)) = comparison.pending.pop_front()
     {
-        let name = written.full_name();
-        let Some(read) = reader.parent_pool().get_message_by_name(name) else {
+        let Some(read) = reader.parent_pool().get_message_by_name(&name) else {
             comparison.reasons.push(format!("message {name} is missing from the reader's schema"));
             continue;
         };
@@ -42,7 +42,7 @@ pub(super) fn find_incompatibilities(
         // Of an imported file, only the messages that fields use can occur in records.
         if written.parent_file() == *writer {
             let nested = written.child_messages().filter(|nested| !nested.is_map_entry());
-            nested.for_each(|nested| comparison.enqueue(nested));
+            nested.for_each(|nested| comparison.enqueue_namesake(nested));
         }
     }
 
@@ -52,18 +52,22 @@ pub(super) fn find_incompatibilities(
 
 #[derive(Default)]
 struct Comparison {
-    /// The writer's messages that are still to be compared.
-    pending: VecDeque<MessageDescriptor>,
-    /// The names of all messages that were ever pending.
-    seen: HashSet<String>,
+    /// The writer's messages that are still to be compared, each after the name of its reader.
+    pending: VecDeque<(String, MessageDescriptor)>,
+    /// The names of all pairs that were ever pending.
+    seen: HashSet<(String, String)>,
     reasons: Vec<String>,
 }
 
 impl Comparison {
-    fn enqueue(&mut self, written: MessageDescriptor) {
-        if self.seen.insert(written.full_name().to_owned()) {
-            self.pending.push_back(written);
+    fn enqueue(&mut self, reader_name: String, written: MessageDescriptor) {
+        if self.seen.insert((reader_name.clone(), written.full_name().to_owned())) {
+            self.pending.push_back((reader_name, written));
         }
+    }
+
+    fn enqueue_namesake(&mut self, written: MessageDescriptor) {
+        self.enqueue(written.full_name().to_owned(), written);
     }
 
     fn compare_messages(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
@@ -78,10 +82,9 @@ impl Comparison {
                 None => {}
             }
 
-            let read_oneof = read.and_then(|read| read.containing_oneof());
-            if let Some(oneof) = written.containing_oneof()
+            if read.is_none()
+                && let Some(oneof) = written.containing_oneof()
                 && let Some(expected) = reader_oneofs.get(oneof.name())
-                && read_oneof.as_ref() != Some(expected)
             {
                 let why = format!("is missing from the reader's oneof {}", expected.name());
                 self.refuse(&written, &why);
@@ -112,11 +115,15 @@ impl Comparison {
             && read != written
         {
             self.refuse(reader, &format!("is {written} for the writer, but {read} for the reader"));
+        } else if is_numeric && is_packed(writer) && !reader.is_list() {
+            let why = "is packed for the writer, but not repeated for the reader, which would lose \
+                       all its values: give it a new number";
+            self.refuse(reader, why);
         }
     }
 
     /// Returns whether the types of two fields are interchangeable. Messages of the same name are,
-    /// and their fields are compared later.
+    /// even in different packages, and their fields are compared later.
     fn match_types(&mut self, reader: &FieldDescriptor, writer: &FieldDescriptor) -> bool {
         match (reader.kind(), writer.kind()) {
             // The name of an entry changes with the name of its field, so it doesn't count.
@@ -125,9 +132,9 @@ impl Comparison {
                 parts.all(|(read, written)| self.match_types(&read, &written))
             }
             (Kind::Message(read), Kind::Message(written)) => {
-                let is_same = read.full_name() == written.full_name();
+                let is_same = name_in_package(&read) == name_in_package(&written);
                 if is_same {
-                    self.enqueue(written);
+                    self.enqueue(read.full_name().to_owned(), written);
                 }
                 is_same && reader.is_group() == writer.is_group()
             }
@@ -182,6 +189,10 @@ fn match_oneofs(
     matches
 }
 
+fn name_in_package(message: &MessageDescriptor) -> &str {
+    message.full_name()[message.package_name().len()..].trim_start_matches('.')
+}
+
 /// Returns the type that stands for all types with the encoding of `kind`.
 fn widest_equivalent(kind: Kind) -> Kind {
     match kind {
@@ -192,6 +203,13 @@ fn widest_equivalent(kind: Kind) -> Kind {
         Kind::String => Kind::Bytes,
         other => other,
     }
+}
+
+/// Returns whether a numeric field is a packed list. For source, `prost-reflect` decides that
+/// before it has resolved the option.
+fn is_packed(field: &FieldDescriptor) -> bool {
+    let option = field.field_descriptor_proto().options.as_ref().and_then(|options| options.packed);
+    field.is_list() && option.unwrap_or(field.is_packed())
 }
 
 /// Returns the label that a field has in source. A plain field of proto3 or of a oneof has none.

@@ -109,6 +109,24 @@ fn labels_matter_for_numbers_and_for_required_fields() {
 }
 
 #[test]
+fn a_packed_number_must_stay_repeated() {
+    let packed = "field x = 1 of message p.M is packed for the writer, but not repeated for the \
+                  reader, which would lose all its values: give it a new number";
+    check(
+        "proto3",
+        &[
+            ("repeated int32 x = 1;", "int32 x = 1;", packed),
+            ("repeated E x = 1;", "oneof o { E x = 1; }", packed),
+            ("repeated double x = 1;", "repeated double x = 1 [packed = false];", ""),
+            ("repeated int32 x = 1 [packed = false];", "int32 x = 1;", ""),
+            ("repeated string x = 1;", "string x = 1;", ""),
+        ],
+    );
+    let in_oneof = "oneof o { bool x = 1; }";
+    check("proto2", &[("repeated bool x = 1 [packed = true];", in_oneof, packed)]);
+}
+
+#[test]
 fn a_oneof_may_not_lose_or_merge_fields() {
     let both = "oneof o { int32 x = 1; int32 y = 2; }";
     let merged = "field y = 2 of message p.M shares the reader's oneof o with field x, \
@@ -123,12 +141,13 @@ fn a_oneof_may_not_lose_or_merge_fields() {
             ("int32 x = 1; int32 y = 2;", both, merged),
             ("oneof o { int32 x = 1; } optional int32 y = 2;", both, merged),
             (both, "oneof o { int32 x = 1; }", removed),
-            (both, "oneof o { int32 x = 1; } int32 y = 2;", removed),
+            (both, "oneof o { int32 x = 1; } int32 y = 2;", ""),
+            (both, "oneof o { int32 x = 1; } oneof p { int32 y = 2; }", ""),
             ("oneof old { int32 x = 1; int32 y = 2; }", "oneof o { int32 x = 1; }", removed),
             (
                 "oneof old { int32 x = 1; int32 y = 2; }",
                 "oneof o { int32 x = 1; } int32 y = 2;",
-                removed,
+                "",
             ),
             (both, "optional int32 x = 1; optional int32 y = 2;", ""),
         ],
@@ -151,6 +170,29 @@ fn imported_messages_count_if_fields_use_them() {
     assert_eq!(
         parse(text, &[("i", new)]).reasons_against_reading(&parse(text, &[("i", old)])),
         ["field x = 2 of message Used has the type int32 for the writer, but float for the reader"]
+    );
+}
+
+#[test]
+fn an_imported_message_may_move_to_another_package() {
+    let schema = |package, kind| {
+        let imported = format!("package {package}; message Money {{ optional {kind} x = 1; }}");
+        let text = format!("import 'i'; message M {{ optional {package}.Money m = 1; }}");
+        parse(&text, &[("i", &imported)])
+    };
+    let writer = schema("v1", "int32");
+    assert_eq!(schema("v2", "int64").reasons_against_reading(&writer), [""; 0]);
+    assert_eq!(schema("v2", "float").reasons_against_reading(&writer).len(), 1);
+}
+
+#[test]
+fn a_file_that_only_imports_another_is_compared_as_that() {
+    let (old, new) = ("package a; message A { optional int32 x = 1; }", "package a; message B {}");
+    let wrapper = |imported| parse("import public 'i';", &[("i", imported)]);
+    assert_eq!(wrapper(old).reasons_against_reading(&parse(old, &[])), [""; 0]);
+    assert_eq!(
+        wrapper(new).reasons_against_reading(&wrapper(old)),
+        ["message a.A is missing from the reader's schema"]
     );
 }
 

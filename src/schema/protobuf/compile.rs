@@ -6,8 +6,9 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, FileDescriptor};
 
-use super::builtin::builtin_source;
-use super::file::{ImportKind, ParsedFile};
+use super::builtin::{META_FILE, builtin_source};
+use super::dialect::apply_features;
+use super::file::{ImportKind, ParsedFile, encode_body};
 use crate::{Import, SchemaError};
 
 /// The longest chain of files that import each other.
@@ -25,6 +26,9 @@ pub(super) struct Compiler<'a> {
     exports: HashMap<String, BTreeSet<String>>,
     /// The files that the schema's own file sees.
     visible: BTreeSet<String>,
+    /// The imported files that are neither referenced nor built in. Confluent's registry accepts
+    /// them while no type needs them, so users leave out the files that only declare options.
+    missing: BTreeSet<String>,
 }
 
 impl<'a> Compiler<'a> {
@@ -36,6 +40,7 @@ impl<'a> Compiler<'a> {
             importers: vec![ROOT_NAME.to_owned()],
             exports: HashMap::new(),
             visible: BTreeSet::new(),
+            missing: BTreeSet::new(),
         };
         compiler.visible = compiler.load_all(file.imports.keys())?;
         Ok(compiler)
@@ -44,9 +49,52 @@ impl<'a> Compiler<'a> {
     /// Resolves a body of the file whose imports were loaded. The result lists all visible files
     /// as plain imports.
     pub(super) fn compile(&self, body: &[u8]) -> Result<FileDescriptor, SchemaError> {
-        let file = add_file(&mut self.pool.clone(), ROOT_NAME, &self.visible, body)?;
+        let file = add_file(&mut self.pool.clone(), ROOT_NAME, &self.visible, body);
+        let file = file.map_err(|error| self.mention_missing(error))?;
         check_extension_numbers(file.parent_pool())?;
         Ok(file)
+    }
+
+    /// Returns the file whose messages the records of `file` are, with its features applied.
+    /// `plain` is its compiled body.
+    pub(super) fn compile_for_records(
+        &self,
+        file: &ParsedFile,
+        plain: &FileDescriptor,
+    ) -> Result<FileDescriptor, SchemaError> {
+        // In Java, a file that does nothing but import another publicly stands for that one.
+        let imports: Vec<_> = file.imports.iter().filter(|import| import.0 != META_FILE).collect();
+        if let [(name, ImportKind::Public)] = imports[..]
+            && plain.messages().len() + plain.enums().len() == 0
+            && let Some(imported) = self.pool.get_file_by_name(name)
+        {
+            return Ok(imported);
+        }
+
+        if !file.has_features {
+            return Ok(plain.clone());
+        }
+        self.compile(&encode_body(&apply_features(plain, file.dialect))?)
+    }
+
+    /// Makes a file visible as if it were imported, and returns it unless it is missing.
+    pub(super) fn import(&mut self, name: &str) -> Result<Option<FileDescriptor>, SchemaError> {
+        let exports = self.load_all([name.to_owned()].iter())?;
+        self.visible.extend(exports);
+        Ok(self.pool.get_file_by_name(name))
+    }
+
+    pub(super) fn into_missing_imports(self) -> BTreeSet<String> {
+        self.missing
+    }
+
+    /// Adds the likely cause to the error of a name that can't be resolved.
+    fn mention_missing(&self, error: SchemaError) -> SchemaError {
+        let Some(name) = self.missing.first() else { return error };
+        SchemaError(format!(
+            "{error}; import {name:?}: no reference has this name: register the file, and add a \
+             reference to it"
+        ))
     }
 
     /// Loads files, and returns the files that their importer sees.
@@ -76,12 +124,16 @@ impl<'a> Compiler<'a> {
             )));
         }
         let in_import = |error| SchemaError(format!("import {name:?}: {error}"));
-        let file = self.parse_import(name).map_err(in_import)?;
+        let Some(file) = self.parse_import(name).transpose().map_err(in_import)? else {
+            self.missing.insert(name.to_owned());
+            return Ok(());
+        };
 
         self.importers.push(name.to_owned());
         let visible = self.load_all(file.imports.keys())?;
         self.importers.pop();
-        add_file(&mut self.pool, name, &visible, &file.body).map_err(in_import)?;
+        let added = self.add_import(name, &visible, &file);
+        added.map_err(|error| in_import(self.mention_missing(error)))?;
 
         let public = file.imports.iter().filter(|import| *import.1 == ImportKind::Public);
         let mut exports = self.load_all(public.map(|import| import.0))?;
@@ -90,18 +142,31 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Finds and parses a file. A reference can't replace Protobuf's own files, because options
-    /// and the JSON mapping depend on them.
-    fn parse_import(&self, name: &str) -> Result<ParsedFile, SchemaError> {
-        if let Some(standard) = DescriptorPool::global().get_file_by_name(name) {
-            return ParsedFile::from_descriptor(&standard.encode_to_vec());
-        }
-        if let Some(text) = self.references.get(name) {
-            return ParsedFile::parse(text);
+    fn add_import(
+        &mut self,
+        name: &str,
+        visible: &BTreeSet<String>,
+        file: &ParsedFile,
+    ) -> Result<(), SchemaError> {
+        if !file.has_features {
+            return add_file(&mut self.pool, name, visible, &file.body).map(drop);
         }
 
-        let missing = "no reference has this name: register the file, and add a reference to it";
-        ParsedFile::parse(&builtin_source(name).ok_or_else(|| SchemaError::new(missing))?)
+        let plain = add_file(&mut self.pool.clone(), name, visible, &file.body)?;
+        let body = encode_body(&apply_features(&plain, file.dialect))?;
+        add_file(&mut self.pool, name, visible, &body).map(drop)
+    }
+
+    /// Finds and parses a file. A reference can't replace Protobuf's own files, because options
+    /// and the JSON mapping depend on them.
+    fn parse_import(&self, name: &str) -> Option<Result<ParsedFile, SchemaError>> {
+        if let Some(standard) = DescriptorPool::global().get_file_by_name(name) {
+            return Some(ParsedFile::from_descriptor(&standard.encode_to_vec()));
+        }
+        if let Some(text) = self.references.get(name) {
+            return Some(ParsedFile::parse(text));
+        }
+        builtin_source(name).map(|text| ParsedFile::parse(&text))
     }
 }
 

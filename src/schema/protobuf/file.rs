@@ -7,8 +7,12 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
 
+use super::dialect::{Dialect, EDITION_FIELD, SYNTAX_FIELD};
+use super::message_order::{CompilerOrders, order_messages_as_in_text};
+use super::source::parse_source;
+use super::tokens::split_tokens;
 use super::validate::{is_named, validate_file};
-use super::wire::remove_fields;
+use super::wire::{find_varint, remove_fields};
 use crate::SchemaError;
 
 /// The fields of a descriptor that list its name and its imports.
@@ -16,13 +20,10 @@ pub(super) const HEADER_FIELDS: [u32; 4] = [1, 3, 10, 11];
 /// The field of a descriptor with its comments and line numbers.
 pub(super) const SOURCE_INFO_FIELD: u32 = 9;
 
-/// The longest source whose errors all have line numbers. To keep them, `prost-reflect` needs time
-/// that grows with the square of the length.
-const LOCATED_SOURCE_BYTES_MAX: usize = 64 * 1024;
 /// How deeply an option's name, and likewise its value, may be nested.
 const OPTION_DEPTH_MAX: usize = 32;
 /// The options that change which schemas are valid, or how records are encoded.
-const ESSENTIAL_OPTIONS: [&str; 3] = ["allow_alias", "map_entry", "packed"];
+const ESSENTIAL_OPTIONS: [&str; 4] = ["allow_alias", "features", "map_entry", "packed"];
 
 /// Returns whether a text is a file descriptor in base64. It parses nothing, so a node may call it.
 pub fn is_serialized_descriptor(text: &str) -> bool {
@@ -47,12 +48,16 @@ pub(super) enum ImportKind {
 pub(super) struct ParsedFile {
     /// The name in a serialized descriptor. Source has none.
     pub(super) name: Option<String>,
+    pub(super) dialect: Dialect,
     pub(super) imports: BTreeMap<String, ImportKind>,
-    /// The descriptor without its [`HEADER_FIELDS`]. Of the options in source, it has only the
-    /// [`ESSENTIAL_OPTIONS`].
+    /// The descriptor without its [`HEADER_FIELDS`], and without a hidden syntax. Of the options in
+    /// source, it has only the [`ESSENTIAL_OPTIONS`].
     pub(super) body: Vec<u8>,
-    /// The same with all options, if there are others.
-    pub(super) body_with_options: Option<Vec<u8>>,
+    /// The descriptor of source with all its options, if there are others.
+    pub(super) with_options: Option<FileDescriptorProto>,
+    /// Whether `body` means more than `prost-reflect` sees in it.
+    pub(super) has_features: bool,
+    pub(super) compiler_orders: CompilerOrders,
 }
 
 impl ParsedFile {
@@ -70,42 +75,59 @@ impl ParsedFile {
     /// Parses an encoded `FileDescriptorProto`.
     pub(super) fn from_descriptor(bytes: &[u8]) -> Result<Self, SchemaError> {
         let mut file = FileDescriptorProto::decode(bytes).map_err(|_| not_a_file())?;
-        match file.syntax.as_deref() {
-            None | Some("proto2" | "proto3") => {}
-            Some("editions") => return Err(editions_unsupported()),
-            Some(_) => return Err(SchemaError::new("the syntax must be proto2 or proto3")),
-        }
-        if validate_file(&mut file)?.iter().any(|options| !options.is_empty()) {
+        let dialect = Dialect::of(&file, find_varint(bytes, EDITION_FIELD))?;
+        if validate_file(&mut file)?.iter().any(|(_, options)| !options.is_empty()) {
             return Err(SchemaError::new(
                 "the descriptor has uninterpreted options: register the .proto source instead",
             ));
         }
 
-        let body = remove_fields(bytes, &[&HEADER_FIELDS[..], &[SOURCE_INFO_FIELD]].concat())?;
-        Ok(Self { imports: list_imports(&file), name: file.name, body, body_with_options: None })
+        let mut removed = [&HEADER_FIELDS[..], &[SOURCE_INFO_FIELD, EDITION_FIELD]].concat();
+        removed.extend(dialect.is_hidden().then_some(SYNTAX_FIELD));
+        Ok(Self {
+            imports: list_imports(&file),
+            name: file.name,
+            dialect,
+            body: remove_fields(bytes, &removed)?,
+            with_options: None,
+            has_features: dialect.is_hidden(),
+            compiler_orders: CompilerOrders::new(),
+        })
     }
 
     fn from_source(text: &str) -> Result<Self, SchemaError> {
-        let text = text.trim_start_matches('\u{feff}');
-        let parsed = protox::file::File::from_source("", text).map_err(describe_syntax_error)?;
-        let mut file = FileDescriptorProto::from(parsed);
-        if text.len() > LOCATED_SOURCE_BYTES_MAX {
-            file.source_code_info = None;
+        let mut file = parse_source(text)?;
+        let dialect = Dialect::of(&file, None)?;
+        if dialect.is_hidden() {
+            file.syntax = None;
         }
 
-        for option in validate_file(&mut file)?.into_iter().flatten() {
-            prepare_option(option)?;
+        let mut has_features = dialect.is_hidden();
+        let mut has_other_options = false;
+        for option in validate_file(&mut file)?.into_iter().flat_map(|(_, options)| options) {
+            check_depth(option)?;
+            has_features |= is_named(option, "features");
+            has_other_options |= !is_essential(option);
         }
-        let full_body = remove_fields(&file.encode_to_vec(), &HEADER_FIELDS)?;
+        let compiler_orders = order_messages_as_in_text(&mut file);
 
-        for options in validate_file(&mut file)? {
-            options.retain(|option| ESSENTIAL_OPTIONS.iter().any(|name| is_named(option, name)));
+        let with_options = has_other_options.then(|| file.clone());
+        for (_, options) in validate_file(&mut file)? {
+            options.retain(is_essential);
         }
-        let body = remove_fields(&file.encode_to_vec(), &HEADER_FIELDS)?;
-
-        let body_with_options = (full_body != body).then_some(full_body);
-        Ok(Self { name: None, imports: list_imports(&file), body, body_with_options })
+        let (imports, body) = (list_imports(&file), encode_body(&file)?);
+        Ok(Self { name: None, dialect, imports, body, with_options, has_features, compiler_orders })
     }
+}
+
+/// Encodes a descriptor without its [`HEADER_FIELDS`].
+pub(super) fn encode_body(file: &FileDescriptorProto) -> Result<Vec<u8>, SchemaError> {
+    remove_fields(&file.encode_to_vec(), &HEADER_FIELDS)
+}
+
+/// Returns whether an unresolved option is one of the [`ESSENTIAL_OPTIONS`].
+pub(super) fn is_essential(option: &UninterpretedOption) -> bool {
+    ESSENTIAL_OPTIONS.iter().any(|name| is_named(option, name))
 }
 
 fn list_imports(file: &FileDescriptorProto) -> BTreeMap<String, ImportKind> {
@@ -124,60 +146,29 @@ fn list_imports(file: &FileDescriptorProto) -> BTreeMap<String, ImportKind> {
     imports
 }
 
-/// Refuses an option that would overflow the stack, and qualifies the names of Confluent's options.
-fn prepare_option(option: &mut UninterpretedOption) -> Result<(), SchemaError> {
+/// Refuses an option that would overflow the stack.
+fn check_depth(option: &UninterpretedOption) -> Result<(), SchemaError> {
     if option.name.len().max(nesting_depth(option.aggregate_value())) > OPTION_DEPTH_MAX {
         return Err(SchemaError(format!(
             "an option is nested more than {OPTION_DEPTH_MAX} levels deep"
         )));
     }
-
-    // Java's serializer writes `(confluent.field_meta)` even in a package such as `io.confluent`,
-    // where Protobuf's rules would look for `io.confluent.field_meta`.
-    if let Some(first) = option.name.first_mut()
-        && first.name_part.starts_with("confluent.")
-        && first.name_part.ends_with("_meta")
-    {
-        first.name_part.insert(0, '.');
-    }
     Ok(())
 }
 
-/// Returns how deeply the messages in an option's value are nested. `protox` has removed the
-/// value's comments, and has put its strings in double quotes.
+/// Returns how deeply the messages in an option's value are nested.
 fn nesting_depth(value: &str) -> usize {
     let mut depth = 0_usize;
     let mut deepest = 0;
-    let mut is_in_string = false;
-    let mut bytes = value.bytes();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => _ = bytes.next(),
-            b'"' => is_in_string = !is_in_string,
-            b'{' | b'<' if !is_in_string => depth += 1,
-            b'}' | b'>' if !is_in_string => depth = depth.saturating_sub(1),
+    for (_, token) in split_tokens(value) {
+        match token {
+            "{" | "<" => depth += 1,
+            "}" | ">" => depth = depth.saturating_sub(1),
             _ => {}
         }
         deepest = deepest.max(depth);
     }
     deepest
-}
-
-fn describe_syntax_error(error: protox::Error) -> SchemaError {
-    let message = error.to_string();
-    if message.contains("'package'") && message.ends_with("found 'edition'") {
-        return editions_unsupported();
-    }
-
-    // Only the debug form has the position: `FILE:LINE:COLUMN: MESSAGE`, where FILE is empty.
-    match format!("{error:?}").split(':').nth(1).map(str::parse::<usize>) {
-        Some(Ok(line)) => SchemaError(format!("line {line}: {message}")),
-        _ => SchemaError(message),
-    }
-}
-
-fn editions_unsupported() -> SchemaError {
-    SchemaError::new("Protobuf editions are not supported: use syntax = \"proto3\" or \"proto2\"")
 }
 
 fn not_a_file() -> SchemaError {

@@ -1,9 +1,24 @@
 //! Prints options and constants as `.proto` source, in one spelling.
 
-use prost_reflect::{DynamicMessage, ExtensionDescriptor, Kind, Value};
+use prost_reflect::{DynamicMessage, ExtensionDescriptor, FieldDescriptor, Kind, Value};
+
+use super::print::PrintStyle;
+
+/// Protobuf's own options and features that Confluent's registry drops from a descriptor, and that
+/// don't change how a record is read.
+const DROPPED_OPTIONS: [&str; 7] = [
+    "default_symbol_visibility",
+    "deprecated_legacy_json_field_conflicts",
+    "enforce_naming_style",
+    "lazy",
+    "php_generic_services",
+    "unverified_lazy",
+    "weak",
+];
 
 /// The printer of the options in one file.
 pub(super) struct OptionPrinter {
+    style: PrintStyle,
     /// Whether a part of the file's package hides the package `confluent`.
     hides_confluent: bool,
     /// The number of messages printed so far. It tells apart the places of unknown options.
@@ -13,19 +28,19 @@ pub(super) struct OptionPrinter {
 }
 
 impl OptionPrinter {
-    pub(super) fn new(package: &str) -> Self {
+    pub(super) fn new(package: &str, style: PrintStyle) -> Self {
         let hides_confluent = package.split('.').any(|part| part == "confluent");
-        Self { hides_confluent, message_count: 0, unknown: Vec::new() }
+        Self { style, hides_confluent, message_count: 0, unknown: Vec::new() }
     }
 
     /// Returns `name = value` for each option of a declaration, ordered by their numbers.
     pub(super) fn print_options(&mut self, options: &DynamicMessage) -> Vec<String> {
         self.keep_unknown(options);
         let mut entries = Vec::new();
-        for (field, value) in options.fields() {
+        for (field, value) in self.printed_fields(options) {
             entries.push((field.name().to_owned(), field.kind(), value));
         }
-        for (extension, value) in options.extensions() {
+        for (extension, value) in self.printed_extensions(options) {
             entries.push((self.option_name(&extension), extension.kind(), value));
         }
 
@@ -87,7 +102,7 @@ impl OptionPrinter {
     fn print_message(&mut self, message: &DynamicMessage) -> String {
         self.keep_unknown(message);
         let mut entries = Vec::new();
-        for (field, value) in message.fields() {
+        for (field, value) in self.printed_fields(message) {
             let kind = field.kind();
             let name = match &kind {
                 Kind::Message(group) if field.is_group() => group.name(),
@@ -95,12 +110,31 @@ impl OptionPrinter {
             };
             entries.push(format!("{name}: {}", self.print_value(value, &kind)));
         }
-        for (extension, value) in message.extensions() {
+        for (extension, value) in self.printed_extensions(message) {
             let value = self.print_value(value, &extension.kind());
             entries.push(format!("[{}]: {value}", extension.full_name()));
         }
 
         if entries.is_empty() { "{}".to_owned() } else { format!("{{ {} }}", entries.join(", ")) }
+    }
+
+    fn printed_fields<'m>(&self, message: &'m DynamicMessage) -> Vec<(FieldDescriptor, &'m Value)> {
+        let is_printed = |field: &FieldDescriptor| {
+            self.style != PrintStyle::Reduced || !DROPPED_OPTIONS.contains(&field.name())
+        };
+        message.fields().filter(|(field, _)| is_printed(field)).collect()
+    }
+
+    fn printed_extensions<'m>(
+        &self,
+        message: &'m DynamicMessage,
+    ) -> Vec<(ExtensionDescriptor, &'m Value)> {
+        let is_printed = |extension: &ExtensionDescriptor, value: &Value| {
+            let is_empty = value.as_message().is_some_and(|meta| meta.fields().next().is_none());
+            self.style != PrintStyle::Reduced
+                || (extension.package_name() == "confluent" && !is_empty)
+        };
+        message.extensions().filter(|(extension, value)| is_printed(extension, value)).collect()
     }
 
     /// Returns a custom option's name. A leading dot keeps inner scopes from hiding it. Confluent's

@@ -1,18 +1,19 @@
-//! Prints a resolved file as `.proto` source.
+//! Prints a resolved file as `.proto` source, or as its normal form.
 //!
-//! Equal files give equal source, which is therefore the normal form too. Records name their
-//! message by its index, so the source keeps the order of all messages. That includes the messages
-//! that maps and groups declare implicitly.
+//! Records name their message by its index, so both keep the index of each message that can be a
+//! record. The module `message_order` says how clients count.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, EnumDescriptor, ExtensionDescriptor, FieldDescriptor,
-    FileDescriptor, Kind, MessageDescriptor, OneofDescriptor, ServiceDescriptor, Syntax, Value,
+    FileDescriptor, Kind, MessageDescriptor, OneofDescriptor, ServiceDescriptor, Value,
 };
 
+use super::builtin::META_FILE;
+use super::dialect::Dialect;
 use super::file::ImportKind;
 use super::names::{default_json_name, map_entry_name, type_name};
 use super::options::{OptionPrinter, quote};
@@ -24,6 +25,17 @@ const EXTENSION_RANGE_FIELD: i32 = 5;
 /// The field of such a range with its options.
 const RANGE_OPTIONS_FIELD: i32 = 3;
 
+/// What a file is printed for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PrintStyle {
+    /// Source for clients, in the order of the descriptor.
+    Source,
+    /// A text that is equal for all spellings of a file. It is sorted, and no parser reads it.
+    Normal,
+    /// The normal form without the options that Confluent's registry drops from a descriptor.
+    Reduced,
+}
+
 /// A file as source.
 pub(super) struct PrintedFile {
     pub(super) source: String,
@@ -33,15 +45,18 @@ pub(super) struct PrintedFile {
 
 pub(super) fn print_file(
     file: &FileDescriptor,
+    dialect: Dialect,
     imports: &BTreeMap<String, ImportKind>,
+    style: PrintStyle,
 ) -> PrintedFile {
-    let options = OptionPrinter::new(file.package_name());
-    let encoded = file.encode_to_vec();
-    let mut printer = Printer { file, encoded, options, source: String::new(), depth: 0 };
+    let options = OptionPrinter::new(file.package_name(), style);
+    let (encoded, source) = (file.encode_to_vec(), String::new());
+    let is_sorted = style != PrintStyle::Source;
+    let mut printer = Printer { file, dialect, is_sorted, encoded, options, source, depth: 0 };
 
     printer.print_header(imports);
     let extensions = file.extensions().map(Field::from_extension).collect();
-    printer.print_declarations(order_declarations(Vec::new(), extensions, file.messages()));
+    printer.print_scope(Vec::new(), extensions, file.messages().collect());
     file.enums().for_each(|enumeration| printer.print_enum(&enumeration));
     file.services().for_each(|service| printer.print_service(&service));
 
@@ -108,42 +123,90 @@ impl Field {
             implicit_message,
         }
     }
+
+    fn is_group(&self) -> bool {
+        self.proto.r#type() == Type::Group
+    }
+
+    fn implicit_index(&self) -> Option<i32> {
+        self.implicit_message.as_ref().and_then(index_of)
+    }
 }
 
-/// Merges the declarations of one scope, so that a parser gives each message its index again.
+fn index_of(message: &MessageDescriptor) -> Option<i32> {
+    message.path().last().copied()
+}
+
+/// Merges the declarations of one scope, so that all clients give each message its index again.
 fn order_declarations(
     fields: Vec<Field>,
     extensions: Vec<Field>,
-    messages: impl Iterator<Item = MessageDescriptor>,
+    messages: Vec<MessageDescriptor>,
 ) -> Vec<Declaration> {
-    let index_of = |message: &MessageDescriptor| message.path().last().copied();
+    let groups = fields.iter().chain(&extensions).filter(|field| field.is_group());
+    let groups: HashSet<_> = groups.map(Field::implicit_index).collect();
+    let spelled_out = messages.iter().filter(|message| !message.is_map_entry()).map(index_of);
+    let last_spelled_out = spelled_out.filter(|index| !groups.contains(index)).max().flatten();
 
     // A field is placed at the index of the last message that it or an earlier field declares.
     let mut placed = Vec::new();
     let mut implicit_indexes = HashSet::new();
     for list in [fields, extensions] {
+        let groups = list.iter().filter(|field| field.is_group());
+        let mut later_groups: VecDeque<_> = groups.map(Field::implicit_index).collect();
         let mut place = None;
         for mut field in list {
-            let index = field.implicit_message.as_ref().and_then(index_of);
-            if index > place || field.proto.r#type() == Type::Group {
+            let index = field.implicit_index();
+            if field.is_group() {
+                later_groups.pop_front();
                 place = place.max(index);
                 implicit_indexes.insert(index);
+            } else if index > place.max(last_spelled_out) {
+                // The entry must not take a later group past the messages before it.
+                place = later_groups.front().map_or(index, |group| index.min(*group)).max(place);
+                implicit_indexes.insert(index);
             } else {
-                // An entry that is out of order must be printed as a message of its own.
+                // An entry that must be counted, or is out of order, is a message of its own.
                 field.implicit_message = None;
             }
             placed.push((place, Declaration::Field(Box::new(field))));
         }
     }
 
-    let explicit = messages.filter(|message| !implicit_indexes.contains(&index_of(message)));
-    placed.extend(explicit.map(|message| (index_of(&message), Declaration::Message(message))));
+    let explicit = messages.into_iter().map(|message| (index_of(&message), message));
+    let explicit = explicit.filter(|(index, _)| !implicit_indexes.contains(index));
+    placed.extend(explicit.map(|(index, message)| (index, Declaration::Message(message))));
     placed.sort_by_key(|(place, _)| *place);
     placed.into_iter().map(|(_, declaration)| declaration).collect()
 }
 
+/// Sorts the declarations of one scope for the normal form. The order of fields changes no record,
+/// and Confluent's registry and clients print them in orders of their own.
+fn sort_declarations(
+    mut fields: Vec<Field>,
+    extensions: Vec<Field>,
+    mut messages: Vec<MessageDescriptor>,
+) -> Vec<Declaration> {
+    fields.extend(extensions);
+    fields.sort_by_cached_key(|field| {
+        let block = field.block.as_ref().map(|block| match block {
+            Block::Oneof(oneof) => oneof.full_name().to_owned(),
+            Block::Extend(message) => message.full_name().to_owned(),
+        });
+        (block, field.proto.number())
+    });
+
+    let implicit_indexes: HashSet<_> = fields.iter().map(Field::implicit_index).collect();
+    messages.retain(|message| !implicit_indexes.contains(&index_of(message)));
+    let fields = fields.into_iter().map(|field| Declaration::Field(Box::new(field)));
+    fields.chain(messages.into_iter().map(Declaration::Message)).collect()
+}
+
 struct Printer<'a> {
     file: &'a FileDescriptor,
+    dialect: Dialect,
+    /// Whether it prints a normal form.
+    is_sorted: bool,
     /// The file's descriptor. `prost-reflect` offers no other way to the options of ranges.
     encoded: Vec<u8>,
     options: OptionPrinter,
@@ -154,7 +217,7 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     fn print_header(&mut self, imports: &BTreeMap<String, ImportKind>) {
-        let syntax = if self.file.syntax() == Syntax::Proto3 { "proto3" } else { "proto2" };
+        let syntax = if self.dialect.is_proto3() { "proto3" } else { "proto2" };
         self.line(&format!("syntax = \"{syntax}\";"));
         if !self.file.package_name().is_empty() {
             self.line(&format!("package {};", self.file.package_name()));
@@ -162,6 +225,9 @@ impl Printer<'_> {
 
         for (name, kind) in imports {
             let modifier = match kind {
+                // Java leaves these two out.
+                ImportKind::Weak if self.is_sorted => continue,
+                ImportKind::Plain if self.is_sorted && name == META_FILE => continue,
                 ImportKind::Weak => "weak ",
                 ImportKind::Plain => "",
                 ImportKind::Public => "public ",
@@ -171,9 +237,15 @@ impl Printer<'_> {
         self.print_option_statements(&self.file.options());
     }
 
-    fn print_declarations(&mut self, declarations: Vec<Declaration>) {
+    fn print_scope(
+        &mut self,
+        fields: Vec<Field>,
+        extensions: Vec<Field>,
+        messages: Vec<MessageDescriptor>,
+    ) {
+        let arrange = if self.is_sorted { sort_declarations } else { order_declarations };
         let mut open_block = None;
-        for declaration in declarations {
+        for declaration in arrange(fields, extensions, messages) {
             let block = match &declaration {
                 Declaration::Field(field) => field.block.clone(),
                 Declaration::Message(_) => None,
@@ -210,18 +282,25 @@ impl Printer<'_> {
     fn print_message(&mut self, heading: &str, message: &MessageDescriptor) {
         let proto = message.descriptor_proto();
         self.open(heading);
+        if self.is_sorted {
+            self.line(&format!("// {:?}", index_of(message)));
+        }
         self.print_option_statements(&message.options());
 
         let reserved = proto.reserved_range.iter();
         let reserved = reserved.map(|range| print_field_range(range.start(), range.end()));
         self.print_reserved(reserved.collect(), &proto.reserved_name);
-        for (index, range) in (0..).zip(&proto.extension_range) {
+        let mut ranges: Vec<_> = (0..).zip(&proto.extension_range).collect();
+        if self.is_sorted {
+            ranges.sort_by_key(|(_, range)| range.start());
+        }
+        for (index, range) in ranges {
             let options = self.find_range_options(message, index);
             let options = options.map(|options| self.options.print_options(&options));
             let options = bracket(&options.unwrap_or_default());
             let mut range = print_field_range(range.start(), range.end());
             if !options.is_empty() && !range.contains("to") {
-                // `protox` accepts no options after a single number.
+                // Some parsers accept no options after a single number.
                 range = format!("{range} to {range}");
             }
             self.line(&format!("extensions {range}{options};"));
@@ -230,7 +309,7 @@ impl Printer<'_> {
         let fields = proto.field.iter().filter_map(|field| message.get_field_by_name(field.name()));
         let fields = fields.map(Field::from_field).collect();
         let extensions = message.child_extensions().map(Field::from_extension).collect();
-        self.print_declarations(order_declarations(fields, extensions, message.child_messages()));
+        self.print_scope(fields, extensions, message.child_messages().collect());
         message.child_enums().for_each(|enumeration| self.print_enum(&enumeration));
         self.close();
     }
@@ -268,7 +347,7 @@ impl Printer<'_> {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
             Label::Optional if matches!(field.block, Some(Block::Oneof(_))) => "",
-            Label::Optional if self.file.syntax() == Syntax::Proto2 => "optional ",
+            Label::Optional if !self.dialect.is_proto3() => "optional ",
             Label::Optional if proto.proto3_optional() => "optional ",
             Label::Optional => "",
         };
@@ -276,7 +355,7 @@ impl Printer<'_> {
         let number = format!("{}{}", proto.number(), bracket(&options));
 
         match &field.implicit_message {
-            Some(group) if proto.r#type() == Type::Group => {
+            Some(group) if field.is_group() => {
                 self.print_message(&format!("{label}group {} = {number}", group.name()), group);
             }
             Some(entry) => {
@@ -296,9 +375,14 @@ impl Printer<'_> {
         let reserved = reserved.map(|range| print_range(range.start(), range.end(), i32::MAX));
         self.print_reserved(reserved.collect(), &proto.reserved_name);
 
-        for value in
-            proto.value.iter().filter_map(|value| enumeration.get_value_by_name(value.name()))
+        // The first value is the default, and the first name of a number is the one in JSON.
+        let mut values: Vec<_> = proto.value.iter().collect();
+        if self.is_sorted
+            && let Some((_, others)) = values.split_first_mut()
         {
+            others.sort_by_key(|value| value.number());
+        }
+        for value in values.iter().filter_map(|value| enumeration.get_value_by_name(value.name())) {
             let options = bracket(&self.options.print_options(&value.options()));
             self.line(&format!("{} = {}{options};", value.name(), value.number()));
         }
@@ -326,7 +410,10 @@ impl Printer<'_> {
     }
 
     fn print_reserved(&mut self, ranges: Vec<String>, names: &[String]) {
-        for list in [ranges, names.iter().map(|name| quote(name)).collect()] {
+        for mut list in [ranges, names.iter().map(|name| quote(name)).collect()] {
+            if self.is_sorted {
+                list.sort();
+            }
             if !list.is_empty() {
                 self.line(&format!("reserved {};", list.join(", ")));
             }

@@ -1,6 +1,6 @@
 //! A resolved schema, and its conversions between source and descriptor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -8,10 +8,15 @@ use prost_reflect::FileDescriptor;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 
+use super::builtin::META_FILE;
 use super::compatibility::find_incompatibilities;
 use super::compile::Compiler;
-use super::file::{HEADER_FIELDS, ImportKind, ParsedFile, SOURCE_INFO_FIELD};
-use super::print::print_file;
+use super::dialect::Dialect;
+use super::file::{
+    HEADER_FIELDS, ImportKind, ParsedFile, SOURCE_INFO_FIELD, is_serialized_descriptor,
+};
+use super::print::{PrintStyle, PrintedFile, print_file};
+use super::source_options::{FileWithOptions, resolve_options};
 use super::wire::remove_fields;
 use crate::{SchemaError, SchemaSource, Strictness};
 
@@ -21,10 +26,15 @@ const DEFAULT_FILE_NAME: &str = "default";
 /// A Protobuf file whose names and options are resolved.
 pub struct ProtobufSchema {
     file: FileDescriptor,
+    /// The file by which records are read: see [`Compiler::compile_for_records`].
+    records: FileDescriptor,
     name: Option<String>,
+    dialect: Dialect,
     imports: BTreeMap<String, ImportKind>,
-    /// The text of a stored schema whose options can't be resolved, so that `file` lacks them.
-    unresolved_text: Option<String>,
+    missing_imports: BTreeSet<String>,
+    /// A description of the options in source that `file` lacks.
+    unresolved_options: String,
+    is_descriptor: bool,
 }
 
 impl ProtobufSchema {
@@ -36,31 +46,52 @@ impl ProtobufSchema {
             return Err(SchemaError::new("the schema is empty"));
         }
         let parsed = ParsedFile::parse(&source.text)?;
-        let compiler = Compiler::new(&parsed, &source.imports)?;
+        let mut compiler = Compiler::new(&parsed, &source.imports)?;
 
         // Options are resolved only after their declarations have passed all checks.
-        let mut file = compiler.compile(&parsed.body)?;
-        let mut unresolved_text = None;
-        match parsed.body_with_options.map(|body| compiler.compile(&body)) {
-            Some(Ok(with_options)) => file = with_options,
-            Some(Err(error)) if strictness == Strictness::New => return Err(error),
-            // Other registries accept options that nothing declares.
-            Some(Err(_)) => unresolved_text = Some(source.text.clone()),
-            None => {}
+        let plain = compiler.compile(&parsed.body)?;
+        let records = compiler.compile_for_records(&parsed, &plain)?;
+        let FileWithOptions { file, unresolved } = match &parsed.with_options {
+            Some(full) => resolve_options(&mut compiler, &plain, full, strictness)?,
+            None => FileWithOptions { file: plain.clone(), unresolved: String::new() },
+        };
+
+        let mut imports = parsed.imports;
+        let has_meta = |one: &FileDescriptor| one.parent_pool().get_file_by_name(META_FILE);
+        if has_meta(&file).is_some() && has_meta(&plain).is_none() {
+            imports.insert(META_FILE.to_owned(), ImportKind::Plain);
         }
 
-        Ok(Self { file, name: parsed.name, imports: parsed.imports, unresolved_text })
+        Ok(Self {
+            file,
+            records,
+            name: parsed.name,
+            dialect: parsed.dialect,
+            imports,
+            missing_imports: compiler.into_missing_imports(),
+            unresolved_options: unresolved,
+            is_descriptor: is_serialized_descriptor(&source.text),
+        })
     }
 
-    /// Returns the printed source, followed by all that the source can't express.
+    /// Returns the printed declarations, followed by the options that have no declaration.
     pub(crate) fn normal_form(&self) -> Vec<u8> {
-        let printed = print_file(&self.file, &self.imports);
-        let unresolved = self.unresolved_text.as_deref().unwrap_or_default();
-        [printed.source.as_bytes(), b"\0", &printed.unknown_options, unresolved.as_bytes()].concat()
+        let printed = self.print(PrintStyle::Normal);
+        let unresolved = self.unresolved_options.as_bytes();
+        [printed.source.as_bytes(), b"\0", &printed.unknown_options, unresolved].concat()
+    }
+
+    /// Returns the normal form of the text that Confluent's registry stores for a descriptor.
+    pub(crate) fn reduced_form(&self) -> Option<Vec<u8>> {
+        self.is_descriptor.then(|| (self.print(PrintStyle::Reduced).source + "\0").into_bytes())
     }
 
     pub(crate) fn reasons_against_reading(&self, writer: &Self) -> Vec<String> {
-        find_incompatibilities(&self.file, &writer.file)
+        find_incompatibilities(&self.records, &writer.records)
+    }
+
+    fn print(&self, style: PrintStyle) -> PrintedFile {
+        print_file(&self.file, self.dialect, &self.imports, style)
     }
 }
 
@@ -69,17 +100,17 @@ impl ProtobufSchema {
 /// # Errors
 /// If the schema is invalid.
 pub fn print_descriptor(source: &SchemaSource) -> Result<String, SchemaError> {
-    let schema = ProtobufSchema::parse(source, Strictness::Stored)?;
-    Ok(print_file(&schema.file, &schema.imports).source)
+    Ok(ProtobufSchema::parse(source, Strictness::Stored)?.print(PrintStyle::Source).source)
 }
 
 /// Returns the schema's file descriptor in base64, for `format=serialized`. It names each import
-/// once, and has full type names.
+/// once unless that is missing, and has full type names.
 ///
 /// # Errors
 /// If the schema is invalid.
 pub fn serialize_descriptor(source: &SchemaSource) -> Result<String, SchemaError> {
-    let schema = ProtobufSchema::parse(source, Strictness::Stored)?;
+    let mut schema = ProtobufSchema::parse(source, Strictness::Stored)?;
+    schema.imports.retain(|name, _| !schema.missing_imports.contains(name));
 
     let indexes_of = |wanted| {
         let kinds = (0..).zip(schema.imports.values());
@@ -95,5 +126,6 @@ pub fn serialize_descriptor(source: &SchemaSource) -> Result<String, SchemaError
 
     let replaced = [&HEADER_FIELDS[..], &[SOURCE_INFO_FIELD]].concat();
     let body = remove_fields(&schema.file.encode_to_vec(), &replaced)?;
-    Ok(BASE64_STANDARD.encode([header.encode_to_vec(), body].concat()))
+    let syntax = schema.dialect.encode_hidden_syntax();
+    Ok(BASE64_STANDARD.encode([header.encode_to_vec(), body, syntax].concat()))
 }

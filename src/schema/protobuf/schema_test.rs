@@ -96,9 +96,9 @@ message User {
     string mail = 1;
   }
   repeated int32 scores = 3 [packed = false];
-  map<string, string> labels = 4;
   message Address {
   }
+  map<string, string> labels = 4;
 }
 "#;
 
@@ -114,20 +114,20 @@ pub(super) fn parse(text: &str, imports: &[(&str, &str)]) -> ProtobufSchema {
         .unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
-fn normal_form(text: &str) -> String {
+pub(super) fn normal_form(text: &str) -> String {
     String::from_utf8_lossy(&parse(text, &[]).normal_form()).into_owned()
 }
 
-fn refusal(text: &str, imports: &[(&str, &str)]) -> String {
+pub(super) fn refusal(text: &str, imports: &[(&str, &str)]) -> String {
     let result = ProtobufSchema::parse(&source(text, imports), Strictness::New);
     result.err().unwrap_or_else(|| panic!("accepted: {text}")).0
 }
 
-fn serialize(text: &str) -> String {
+pub(super) fn serialize(text: &str) -> String {
     serialize_descriptor(&source(text, &[])).unwrap()
 }
 
-fn decode(serialized: &str) -> FileDescriptorProto {
+pub(super) fn decode(serialized: &str) -> FileDescriptorProto {
     FileDescriptorProto::decode(&BASE64_STANDARD.decode(serialized).unwrap()[..]).unwrap()
 }
 
@@ -138,7 +138,7 @@ fn describe(text: &str) -> String {
 }
 
 /// Returns the descriptor of a text in base64, after a change.
-fn edit(text: &str, change: impl FnOnce(&mut FileDescriptorProto)) -> String {
+pub(super) fn edit(text: &str, change: impl FnOnce(&mut FileDescriptorProto)) -> String {
     let mut file = decode(&serialize(text));
     change(&mut file);
     BASE64_STANDARD.encode(file.encode_to_vec())
@@ -199,13 +199,16 @@ fn spellings_of_one_schema_have_one_normal_form() {
 fn options_and_order_change_the_normal_form() {
     let bodies = [
         "message A { int32 x = 1; int32 y = 2; } message B {}",
-        "message A { int32 y = 2; int32 x = 1; } message B {}",
+        "message A { int32 x = 2; int32 y = 1; } message B {}",
+        "message A { oneof o { int32 x = 1; } int32 y = 2; } message B {}",
+        "enum E { option allow_alias = true; Z = 0; A = 1; B = 1; }",
+        "enum E { option allow_alias = true; Z = 0; B = 1; A = 1; }",
         "message B {} message A { int32 x = 1; int32 y = 2; }",
         "message A { optional int32 x = 1; int32 y = 2; } message B {}",
         "message A { int32 x = 1 [deprecated = true]; int32 y = 2; } message B {}",
         "message A { int32 x = 1 [json_name = 'X']; int32 y = 2; } message B {}",
-        "message A { map<int32, int32> m = 1; message N {} }",
-        "message A { message N {} map<int32, int32> m = 1; }",
+        "message A { message M {} message N {} }",
+        "message A { message N {} message M {} }",
     ];
     let forms = bodies.map(|body| normal_form(&format!("syntax = 'proto3'; {body}")));
     assert_eq!(std::collections::HashSet::from(forms).len(), bodies.len());
@@ -213,6 +216,45 @@ fn options_and_order_change_the_normal_form() {
     // These files have only the option 1000, which nothing declares, with the values 1 and 2.
     let [one, two] = [1, 2].map(|value| BASE64_STANDARD.encode([0x42, 3, 0xc0, 0x3e, value]));
     assert_ne!(normal_form(&one), normal_form(&two));
+
+    // The first value is the default.
+    assert_ne!(normal_form("enum E { A = 1; B = 2; }"), normal_form("enum E { B = 2; A = 1; }"));
+}
+
+#[test]
+fn the_order_of_fields_is_not_in_the_normal_form() {
+    let written = "import weak 'google/type/date.proto'; message M {
+        oneof way { string iban = 2; string card = 1; } optional int64 cents = 4;
+        oneof other { string note = 5; } optional int64 id = 3;
+        reserved 'b', 'a'; reserved 9, 7; extensions 30, 20; enum E { Z = 0; B = 2; A = 1; } }
+        extend M { optional int32 late = 30; } extend M { optional int32 early = 20; }";
+    let sorted = "message M { reserved 7; reserved 9; reserved 'a'; reserved 'b';
+        optional int64 id = 3; optional int64 cents = 4;
+        oneof other { string note = 5; } oneof way { string card = 1; string iban = 2; }
+        extensions 20; extensions 30; enum E { Z = 0; A = 1; B = 2; } }
+        extend .M { optional int32 early = 20; optional int32 late = 30; }";
+    assert_eq!(normal_form(written), normal_form(sorted));
+}
+
+#[test]
+fn a_descriptor_also_equals_its_text_without_custom_options() {
+    let text = |options| {
+        format!(
+            "import 'google/protobuf/descriptor.proto'; import 'confluent/meta.proto';
+            extend google.protobuf.FieldOptions {{ optional bool pii = 50000; }}
+            message M {{ optional M m = 1 [deprecated = true{options}]; }}"
+        )
+    };
+    let reduced = |options| parse(&serialize(&text(options)), &[]).reduced_form().unwrap();
+    let full = |options| parse(&text(options), &[]).normal_form();
+
+    for dropped in [", (pii) = true", ", lazy = true", ", (confluent.field_meta) = {}"] {
+        assert_eq!(reduced(dropped), full(""));
+        assert_ne!(full(dropped), full(""));
+        assert_eq!(parse(&text(dropped), &[]).reduced_form(), None);
+    }
+    let tagged = ", (confluent.field_meta).tags = 'PII'";
+    assert_eq!(reduced(tagged), full(tagged));
 }
 
 #[test]
@@ -251,9 +293,8 @@ fn imports_come_from_references_in_either_spelling() {
 #[test]
 fn a_missing_or_endless_import_is_refused() {
     // The file exists in the working directory of the test.
-    assert!(
-        refusal("import 'Cargo.toml';", &[]).starts_with("import \"Cargo.toml\": no reference")
-    );
+    let error = refusal("import 'Cargo.toml'; message M { optional N n = 1; }", &[]);
+    assert!(error.starts_with("line 1: name 'N' is not defined; import \"Cargo.toml\": no ref"));
 
     let cycle = [("a", "import public 'b';"), ("b", "import public 'a';")];
     assert_eq!(refusal("import 'a';", &cycle), "the file \"a\" imports itself");
@@ -297,7 +338,7 @@ fn a_descriptor_that_no_compiler_makes_is_refused() {
     let text = "message M { map<int32, int32> m = 1; optional group G = 2 {}
         oneof o { int32 a = 3; int32 b = 4; } }";
     let cases: [(Change, &str); 8] = [
-        (|file| file.syntax = Some("editions".into()), "editions are not supported"),
+        (|file| file.syntax = Some("editions".into()), "or name its edition"),
         (|file| file.syntax = Some("proto4".into()), "must be proto2 or proto3"),
         (|file| file.message_type[0].name = Some("M {} message N".into()), "not a valid name"),
         (|file| file.message_type[0].nested_type[0].field.clear(), "not a valid map entry"),
@@ -310,17 +351,6 @@ fn a_descriptor_that_no_compiler_makes_is_refused() {
         let error = refusal(&edit(text, change), &[]);
         assert!(error.contains(expected), "{error} lacks {expected}");
     }
-}
-
-#[test]
-fn only_a_stored_schema_may_have_undeclared_options() {
-    let text = "message M { optional int32 x = 1 [(nobody.knows) = 1]; }";
-    assert!(refusal(text, &[]).contains("nobody.knows"));
-
-    let stored = ProtobufSchema::parse(&source(text, &[]), Strictness::Stored).unwrap();
-    let without = parse("message M { optional int32 x = 1; }", &[]);
-    assert_eq!(without.reasons_against_reading(&stored), Vec::<String>::new());
-    assert_ne!(stored.normal_form(), without.normal_form());
 }
 
 #[test]

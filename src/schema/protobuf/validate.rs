@@ -11,20 +11,24 @@ use prost_reflect::prost_types::{
     UninterpretedOption,
 };
 
+use super::tokens::is_in_word;
 use crate::SchemaError;
 
 /// The longest name of a package or a declaration.
 const NAME_BYTES_MAX: usize = 512;
 
-/// The unresolved options of each declaration that has options.
-type OptionLists<'a> = Vec<&'a mut Vec<UninterpretedOption>>;
+/// The unresolved options of each declaration that has options, after its full name. That name
+/// begins with a dot, unless it is empty.
+type OptionLists<'a> = Vec<(String, &'a mut Vec<UninterpretedOption>)>;
 
 /// Checks the name of a declaration, and adds its options to a list. The structs of `prost-types`
 /// share no trait, so this is a macro.
 macro_rules! visit {
-    ($declaration:expr, $lists:expr) => {
+    ($declaration:expr, $scope:expr, $lists:expr) => {
         check_name($declaration.name())?;
-        $lists.extend($declaration.options.as_mut().map(|all| &mut all.uninterpreted_option));
+        let owner = format!("{}.{}", $scope, $declaration.name());
+        let options = $declaration.options.as_mut();
+        $lists.extend(options.map(|all| (owner, &mut all.uninterpreted_option)));
     };
 }
 
@@ -34,22 +38,22 @@ pub(super) fn validate_file(
 ) -> Result<OptionLists<'_>, SchemaError> {
     let mut scope = String::new();
     if !file.package().is_empty() {
-        check_length(file.package())?;
-        file.package().split('.').try_for_each(check_name)?;
+        check_package(file.package())?;
         scope = format!(".{}", file.package());
     }
 
     let mut lists = Vec::new();
-    lists.extend(file.options.as_mut().map(|all| &mut all.uninterpreted_option));
+    lists.extend(file.options.as_mut().map(|all| (scope.clone(), &mut all.uninterpreted_option)));
     validate_fields(&mut file.extension, &scope, &file.message_type, &mut lists)?;
-    validate_enums(&mut file.enum_type, &mut lists)?;
+    validate_enums(&mut file.enum_type, &scope, &mut lists)?;
     for message in &mut file.message_type {
         validate_message(message, &scope, &mut lists)?;
     }
     for service in &mut file.service {
-        visit!(service, lists);
+        let inner_scope = format!("{scope}.{}", service.name());
+        visit!(service, scope, lists);
         for method in &mut service.method {
-            visit!(method, lists);
+            visit!(method, inner_scope, lists);
         }
     }
     Ok(lists)
@@ -75,15 +79,16 @@ fn validate_message<'a>(
         return Err(SchemaError(format!("the fields of a oneof in {scope} are not consecutive")));
     }
 
-    visit!(message, lists);
+    visit!(message, outer_scope, lists);
     validate_fields(&mut message.field, &scope, &message.nested_type, lists)?;
     validate_fields(&mut message.extension, &scope, &message.nested_type, lists)?;
-    validate_enums(&mut message.enum_type, lists)?;
+    validate_enums(&mut message.enum_type, &scope, lists)?;
     for oneof in &mut message.oneof_decl {
-        visit!(oneof, lists);
+        visit!(oneof, scope, lists);
     }
     for range in &mut message.extension_range {
-        lists.extend(range.options.as_mut().map(|all| &mut all.uninterpreted_option));
+        let owner = format!("{scope}.{}", range.start());
+        lists.extend(range.options.as_mut().map(|all| (owner, &mut all.uninterpreted_option)));
     }
     message.nested_type.iter_mut().try_for_each(|nested| validate_message(nested, &scope, lists))
 }
@@ -99,19 +104,20 @@ fn validate_fields<'a>(
         if let Some(fault) = find_field_fault(field, scope, messages_in_scope) {
             return Err(SchemaError(format!("field {scope}.{} {fault}", field.name())));
         }
-        visit!(field, lists);
+        visit!(field, scope, lists);
     }
     Ok(())
 }
 
 fn validate_enums<'a>(
     enums: &'a mut [EnumDescriptorProto],
+    scope: &str,
     lists: &mut OptionLists<'a>,
 ) -> Result<(), SchemaError> {
     for enumeration in enums {
-        visit!(enumeration, lists);
+        visit!(enumeration, scope, lists);
         for value in &mut enumeration.value {
-            visit!(value, lists);
+            visit!(value, scope, lists);
         }
     }
     Ok(())
@@ -163,6 +169,15 @@ fn are_oneofs_consecutive(message: &DescriptorProto) -> bool {
     let mut seen = HashSet::new();
     let runs = message.field.chunk_by(|left, right| left.oneof_index == right.oneof_index);
     runs.filter_map(|run| run.first()?.oneof_index).all(|oneof| seen.insert(oneof))
+}
+
+/// Checks a package. Java lets its parts have hyphens, and begin with digits.
+fn check_package(package: &str) -> Result<(), SchemaError> {
+    check_length(package)?;
+    if !package.chars().all(is_in_word) || package.split('.').any(str::is_empty) {
+        return Err(SchemaError(format!("{package:?} is not a valid name")));
+    }
+    Ok(())
 }
 
 fn check_name(name: &str) -> Result<(), SchemaError> {

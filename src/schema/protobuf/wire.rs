@@ -62,6 +62,15 @@ pub(super) fn remove_fields(mut bytes: &[u8], numbers: &[u32]) -> Result<Vec<u8>
     Ok(kept)
 }
 
+/// Returns the last value of a varint field in an encoded message.
+pub(super) fn find_varint(mut bytes: &[u8], number: u32) -> Option<u64> {
+    let fields = std::iter::from_fn(|| read_field(&mut bytes).ok());
+    match fields.filter(|field| field.0 == number).last()? {
+        (_, WireValue::Varint(value)) => Some(value),
+        _ => None,
+    }
+}
+
 /// Returns a message within an encoded message. `path` has a field's number and the index of its
 /// occurrence for each level, like the paths of descriptors.
 pub(super) fn find_message<'a>(mut bytes: &'a [u8], path: &[i32]) -> Option<&'a [u8]> {

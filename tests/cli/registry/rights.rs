@@ -66,7 +66,9 @@ fn a_subject_has_the_acls_of_its_topic() {
         (&writer, "POST /subjects/orders/versions", &referrer("secret-value")),
         (&writer, "POST /compatibility/subjects/orders/versions", &referrer("missing")),
         (&writer, "POST /subjects/:.other:orders-value/versions", &order),
+        (&writer, "POST /subjects/orders-value/versions?force=true", &record("Other", &[])),
         (&writer, "DELETE /subjects/orders-value", NONE),
+        (&owner, "DELETE /contexts/.other", NONE),
         (&writer, "PUT /config/orders-value", &level),
         (&owner, "PUT /config", &level),
         (&owner, "PUT /config/:.other:", &level),
@@ -75,6 +77,13 @@ fn a_subject_has_the_acls_of_its_topic() {
     ] {
         client.fails(request, body, 40301);
     }
+
+    // An alias gives no access to its target, and only a user who may change both can set it.
+    let alias = json!({ "alias": "secret-value" });
+    let keeper = user(&node, &anonymous, "keeper", &["--operation all --topic orders"]);
+    keeper.fails("PUT /config/orders", &alias, 40301);
+    owner.ok("PUT /config/orders", &alias);
+    reader.fails("GET /subjects/orders/versions/1", NONE, 40301);
 
     owner.ok("PUT /config/orders-value", &level);
     let is_audited = |files: &String| files.contains("audit");

@@ -17,18 +17,13 @@ fn schemas_are_registered_found_and_compared() {
     let respelled = r#"{ "fields": [{"type": {"type": "int"}, "name": "a", "default": 0}], "name": "R", "type": "record" }"#;
     let respelled = json!({ "schema": respelled, "references": null, "schemaType": "AVRO" });
     assert_eq!(client.register("a%2Fb", &respelled), (id, 1));
-    assert_eq!(
-        client.ok("POST /subjects/a%2Fb?deleted=False", &respelled)["schema"],
-        first["schema"]
-    );
-    assert_eq!(client.register("third", &respelled), (id + 1, 1));
+    let stored = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"int","default":0}]}"#;
+    assert_eq!(client.ok("POST /subjects/a%2Fb?deleted=False", &respelled)["schema"], stored);
 
     let guid = client.get(&format!("/schemas/ids/{id}?subject="))["guid"].clone();
-    assert_eq!(
-        client.get(&format!("/schemas/guids/{}", guid.as_str().unwrap()))["schema"],
-        first["schema"]
-    );
+    assert_eq!(client.get(&format!("/schemas/guids/{}", guid.as_str().unwrap()))["schema"], stored);
     assert_eq!(client.get(&format!("/schemas/ids/{id}/subjects")), json!(["a/b", "other"]));
+    assert_eq!(client.register("third", &respelled), (id, 1));
     assert_eq!(client.get("/subjects?offset=1&limit=1"), json!(["other"]));
     assert_eq!(client.get("/subjects/other/versions/-1/schema")["name"], "R");
 
@@ -53,7 +48,7 @@ fn schemas_are_registered_found_and_compared() {
         ("POST /subjects/other/versions", &referrer("missing"), 42201),
         ("GET /subjects/other/versions/0", NONE, 42202),
         ("PUT /config", &json!({ "compatibility": "SOME" }), 42203),
-        ("PUT /config", &json!({ "compatibility": "FULL", "alias": "x" }), 42203),
+        ("PUT /config", &json!({ "compatibility": "FULL", "other": "x" }), 42203),
         ("PUT /mode", &json!({ "mode": "OFF" }), 42204),
         ("POST /subjects/a%00/versions", &first, 42208),
         ("GET /nothing", NONE, 404),
@@ -178,11 +173,13 @@ fn a_contract_is_inherited_and_a_guid_names_one_schema() {
     let (id, _) = client.register("s", &with(record("R", &[]), json!({ "ruleSet": rules })));
 
     let second = record("R", &["a"]);
-    assert_eq!(client.ok("POST /subjects/s/versions", &second)["ruleSet"], rules);
+    let defaults = json!({ "kind": "TRANSFORM", "mode": "WRITEREAD", "disabled": false });
+    let stored = json!({ "domainRules": [with(rules["domainRules"][0].clone(), defaults)] });
+    assert_eq!(client.ok("POST /subjects/s/versions", &second)["ruleSet"], stored);
     assert_eq!(client.register("s", &second), (id + 1, 2));
     assert_eq!(client.register("plain", &second), (id + 2, 1));
 
-    let text = json!({ "schema": r#"{"type":"string"}"# });
+    let text = json!({ "schema": r#"{"type":"string","title":"T"}"# });
     client.register("avro", &text);
     client.register("json", &with(text, json!({ "schemaType": "JSON" })));
     for version in client.get("/schemas").as_array().unwrap() {

@@ -23,8 +23,9 @@ def until(description, condition):
 
 
 def numbered_schema(number):
-    """Returns an Avro schema that differs from, and is compatible with, that of any other number."""
-    return json.dumps({"type": "record", "name": "Event", "fields": [{"name": f"field_{number}", "type": "long", "default": 0}]})
+    """Returns an Avro schema that differs from, and is compatible with, that of any other number. It is spelled as the registry stores it."""
+    fields = [{"name": f"field_{number}", "type": "long", "default": 0}]
+    return json.dumps({"type": "record", "name": "Event", "fields": fields}, separators=(",", ":"))
 
 
 def subject_path(subject):

@@ -1,10 +1,12 @@
-"""Checks two properties on generated pairs of Avro schemas.
+"""Checks three properties on generated pairs of Avro schemas.
 
-The registry's verdict is that of Java's SchemaCompatibility. And the reader, as Java prints it, has
-the normal form of the reader as it was generated.
+The registry's verdict is that of Java's SchemaCompatibility, except that it refuses exactly the
+pairs in which Oracle.java finds an intended difference. The reader, as Java prints it, has the
+normal form of the reader as it was generated. And the registry prints the reader as Java does.
 """
 
 import argparse
+import collections
 import json
 import pathlib
 import subprocess
@@ -44,14 +46,21 @@ def main():
 
     failures = []
     for seed, (reader, writer), java, answer, spelling in zip(seeds, pairs, theirs, ours, rewritten):
-        if "error" in answer or (java["verdict"] == "COMPATIBLE") != (answer["reasons"] == []):
-            failures.append(f"seed {seed}: Java has {java['verdict']}, we have {answer}\n{reader}\n{writer}")
+        is_compatible = java["verdict"] == "COMPATIBLE" and not java["differences"]
+        if "error" in answer or is_compatible != (answer["reasons"] == []):
+            failures.append(f"seed {seed}: Java has {java['verdict']} {java['differences']}, we have {answer}\n{reader}\n{writer}")
         elif not spelling.get("is_equal"):
             failures.append(f"seed {seed}: the normal forms differ\n{reader}\n{java['rewritten']}")
+        elif answer["canonical_reader"] != java["rewritten"]:
+            failures.append(f"seed {seed}: the spellings differ\n{answer['canonical_reader']}\n{java['rewritten']}")
 
+    differences = collections.Counter(kind for java in theirs for kind in java["differences"])
     compatible_count = sum(java["verdict"] == "COMPATIBLE" for java in theirs)
     print(*failures[:PRINTED_FAILURES_MAX], sep="\n\n", end="\n" if failures else "")
     print(f"{len(pairs)} pairs, {compatible_count} compatible for Java, {len(failures)} disagreements")
+    print(f"refused on purpose: {dict(differences)}")
+    if len(pairs) >= 1000 and not (differences["meaning"] and differences["default"]):
+        sys.exit("an intended difference doesn't occur")
     if len(pairs) >= 100 and not VERDICT_SHARE_MIN <= compatible_count / len(pairs) <= 1 - VERDICT_SHARE_MIN:
         sys.exit("one verdict is too rare")
     sys.exit(1 if failures else 0)

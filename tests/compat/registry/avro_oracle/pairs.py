@@ -20,7 +20,7 @@ DEFAULTS = {
 ATTRIBUTES = {
     "int": [{"logicalType": "date"}, {"logicalType": "time-millis"}],
     "long": [{"logicalType": "timestamp-millis"}, {"logicalType": "timestamp-micros"}],
-    "bytes": [{"logicalType": "decimal", "precision": p, "scale": s} for p, s in [(4, 0), (9, 2)]],
+    "bytes": [{"logicalType": "decimal", "precision": p, "scale": s} for p, s in [(4, 0), (9, 0), (9, 2)]],
     "string": [{"logicalType": "uuid"}, {"avro.java.string": "String"}],
     "record": [{"doc": "An example."}, {"connect.parameters": {"b": 1.0, "a": None}}],
 }
@@ -129,6 +129,8 @@ class Generator:
         changes = [self.replace_type, self.wrap_in_union, self.rename_field]
         if member.type.kind in PRIMITIVES:
             changes += [self.change_primitive] * 3
+        if member.type.kind in ATTRIBUTES:
+            changes += [self.change_attributes] * 2
         if member.type.name:
             changes += [self.rename_type] * 2
         if member.type.kind in ("record", "union"):
@@ -151,6 +153,9 @@ class Generator:
 
     def change_primitive(self, member):
         member.type = Type(self.random.choice(PRIMITIVES))
+
+    def change_attributes(self, member):
+        member.type.attributes = self.random.choice(ATTRIBUTES[member.type.kind])
 
     def rename_type(self, member):
         if self.chance(0.6):
@@ -220,5 +225,5 @@ class Generator:
         choices = union_branches(member.type) if member.type.kind == "union" else [member.type]
         defaults = [DEFAULTS[choice.kind] for choice in choices if choice.kind in DEFAULTS]
         if member.has_default and defaults:
-            spelled["default"] = self.random.choice(defaults)
+            spelled["default"] = None if self.chance(0.1) else self.random.choice(defaults)
         return spelled

@@ -1,0 +1,115 @@
+//! Source that no compiler accepts, and that Confluent's registry does.
+
+use serde_json::json;
+
+use super::codec_test::{codec, decode as decode_record};
+use super::schema_test::{decode, normal_form, parse, refusal, serialize, source};
+use super::{ProtobufSchema, print_descriptor};
+use crate::Strictness;
+
+fn print(text: &str) -> String {
+    print_descriptor(&source(&serialize(text), &[])).unwrap()
+}
+
+#[test]
+fn confluents_options_need_no_import() {
+    let text = r#"syntax = "proto3"; package db.shop.items; import "confluent/type/decimal.proto";
+        message Value { confluent.type.Decimal price = 1 [(confluent.field_meta) = {
+            params: [{ value: "2", key: "scale" }] }]; }"#;
+    let imported = text.replace("import", "import 'confluent/meta.proto'; import");
+
+    assert_eq!(normal_form(text), normal_form(&imported));
+    assert_ne!(normal_form(text), normal_form(&text.replace("\"2\"", "\"4\"")));
+    assert_eq!(serialize(text), serialize(&imported));
+    assert!(refusal(&text.replace("params", "parms"), &[]).contains("'parms' not found"));
+}
+
+#[test]
+fn an_undeclared_option_counts_for_equality_only() {
+    let text = |options| format!("message M {{ optional int32 x = 1 {options}; }}");
+    let with = text("[(nobody.knows) = { a: 1 b { c: ',' } }, nor_this = 2]");
+    let respelled = text("[nor_this = 0x2, (nobody.knows) = {\n a: 1,\n b: { c: \",\" } }]");
+
+    assert_eq!(normal_form(&with), normal_form(&respelled));
+    for other in [text(""), with.replace("a: 1", "a: 2"), with.replace("','", "''")] {
+        assert_ne!(normal_form(&with), normal_form(&other));
+        assert_eq!(parse(&other, &[]).reasons_against_reading(&parse(&with, &[])), [""; 0]);
+    }
+}
+
+#[test]
+fn tags_survive_beside_options_that_cannot_be_resolved() {
+    let text = |option| {
+        format!(
+            "import 'google/protobuf/descriptor.proto'; import 'rules.proto';
+            extend google.protobuf.FieldOptions {{ optional bool flag = 5000; }}
+            message M {{ optional string x = 1 [(confluent.field_meta).tags = 'PII', {option}]; }}"
+        )
+    };
+    for option in ["(rules.string).min_len = 1", "(flag) = 7"] {
+        assert!(print(&text(option)).contains(r#"[(confluent.field_meta) = { tags: ["PII"] }]"#));
+    }
+
+    let misspelled = source(&text("deprecated = 7"), &[]);
+    assert!(ProtobufSchema::parse(&misspelled, Strictness::Stored).is_ok());
+    assert!(ProtobufSchema::parse(&misspelled, Strictness::New).is_err());
+}
+
+#[test]
+fn an_import_that_no_type_needs_may_be_missing() {
+    let text = "import 'rules.proto'; import 'google/type/date.proto'; message M {}";
+    assert_ne!(normal_form(text), normal_form("import 'google/type/date.proto'; message M {}"));
+    assert_eq!(decode(&serialize(text)).dependency, ["google/type/date.proto"]);
+}
+
+#[test]
+fn a_package_may_be_the_name_of_any_table() {
+    for package in ["shop-db.public.orders", "db.2024_orders", "7"] {
+        let text = |name: &str| {
+            format!(
+                "syntax = 'proto3'; /* package x-y; */ package {package};
+                message Value {{ string package = 7 [json_name = '{package}.x']; }}
+                message Envelope {{ {name} after = 1; }}
+                service S {{ rpc Get({name}) returns ({name}); }}"
+            )
+        };
+        let (short, full) = (text("Value"), text(&format!(".{package}.Value")));
+
+        assert_eq!(normal_form(&short), normal_form(&full));
+        assert_eq!(normal_form(&print(&short)), normal_form(&short));
+        let file = decode(&serialize(&short));
+        assert_eq!(file.package(), package);
+        assert_eq!(file.message_type[0].field[0].json_name(), format!("{package}.x"));
+    }
+    assert!(refusal("package a-b..c;", &[]).contains("not a valid name"));
+}
+
+#[test]
+fn columns_may_have_similar_names() {
+    let text = "syntax = 'proto3'; message Value { optional int32 id = 1; int32 ID = 2;
+        int32 _id = 3; int32 user_id = 4; int32 userId = 5; repeated int32 list = 6; }";
+    assert_eq!(decode(&serialize(text)).syntax(), "proto3");
+    assert_eq!(normal_form(&print(text)), normal_form(text));
+
+    let record = json!({"id": 1, "ID": 2, "_id": 3, "user_id": 4, "userId": 5, "list": [6]});
+    let codec = codec(text);
+    let payload = codec.encode(record.to_string().as_bytes(), None).unwrap();
+    assert_eq!(payload, [0, 8, 1, 16, 2, 24, 3, 32, 4, 40, 5, 50, 1, 6]);
+    assert_eq!(decode_record(&codec, &payload), record);
+}
+
+#[test]
+fn an_enum_of_proto3_may_begin_with_any_number() {
+    let text = "syntax = 'proto3'; message M { enum E { LOST = -1; OPEN = 0; } E e = 1; }";
+    assert_eq!(decode_record(&codec(text), &[0, 8, 0]), json!({"e": "OPEN"}));
+}
+
+#[test]
+fn a_single_number_for_extensions_may_have_options() {
+    let text =
+        |range| format!("message M {{ extensions 1, {range} [verification = UNVERIFIED]; }}");
+    assert_eq!(normal_form(&text("5")), normal_form(&text("5 to 5")));
+
+    let list = |field| normal_form(&format!("option (o) = {{ extensions{field} [1] }};"));
+    assert_eq!(list(":"), list(""));
+}
