@@ -10,6 +10,7 @@ use corelog_schema::{Job, JobOutput, SchemaType, Strictness, is_serialized_descr
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::checker::{SchemaChecker, shorten, unexpected_output};
+use super::contexts::alias_target;
 use super::error::{RefusalCode, Result};
 use super::inheritance::compatibility_group;
 use super::names::{context_of, qualify};
@@ -120,9 +121,17 @@ impl<'a> Candidate<'a> {
         content
     }
 
-    /// Checks that the references still name what was compared, and that none is deleted.
+    /// Checks that the references still name what was compared, and that none is deleted. None
+    /// may name an alias, for which clients would fetch another schema.
     pub(super) fn check_references(&self, state: &RegistryState) -> Result<()> {
         for reference in qualified_references(self.subject, &self.resolved.schema) {
+            if let Some(target) = alias_target(state, &reference.subject) {
+                return Err(RefusalCode::InvalidSchema.because(format!(
+                    "the reference {} names an alias: name '{target}' instead",
+                    reference.name
+                )));
+            }
+
             let target =
                 state.version(&reference.subject, Some(reference.version), Deleted::Hidden);
             target.map_err(|_| {

@@ -42,7 +42,8 @@ pub(super) fn subjects_to_search(
     caller: &Caller,
     subject: &str,
 ) -> Vec<String> {
-    if exists(state, subject) {
+    // A node of version 0.6 would resolve the ids of another context to other schemas.
+    if exists(state, subject) || !caller.is_upgrade_finalized() {
         return vec![subject.to_owned()];
     }
     namesakes(state, subject).into_iter().filter(|name| caller.may_describe(name)).collect()

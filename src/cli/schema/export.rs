@@ -16,9 +16,12 @@ use super::settings::is_unset;
 use super::subjects::SubjectVersions;
 use crate::output::error::CommandError;
 use crate::output::print::{print_json, print_stderr};
-use crate::output::terminal::pluralize;
+use crate::output::terminal::{escape_line, pluralize};
 use crate::registry::client::{RegistryClient, RegistryError, encode_subject, malformed_response};
 use crate::registry::schemas::SubjectVersion;
+
+/// The scope whose settings apply to all contexts.
+const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 
 /// The arguments of `corelog schema export`.
 #[derive(Args)]
@@ -35,6 +38,7 @@ impl ExportArgs {
 
         let mut versions = Vec::new();
         for subject in &subjects {
+            check_not_alias(&mut registry, subject).await?;
             versions.extend(fetch_versions(&mut registry, subject).await?);
         }
 
@@ -48,6 +52,12 @@ impl ExportArgs {
             }
         }
 
+        // Registries report the default level here even if nothing is set.
+        let shared = fetch_own_setting(&mut registry, "config", ALL_CONTEXTS).await?;
+        if !shared.is_null() && shared != json!({ "compatibilityLevel": "BACKWARD" }) {
+            settings.insert(ALL_CONTEXTS.into(), json!({ "config": shared, "mode": null }));
+        }
+
         let config = registry.get("/config").await?;
         let version_count = pluralize(versions.len(), "version");
         print_json(&json!({ "config": config, "subjects": settings, "versions": versions }))?;
@@ -59,7 +69,7 @@ impl ExportArgs {
     }
 }
 
-/// Returns the `config` or the `mode` that is set for exactly this subject or context, or else null.
+/// Returns the own `config` or `mode` of a subject or a context, or else null.
 pub(super) async fn fetch_own_setting(
     registry: &mut RegistryClient,
     route: &str,
@@ -69,6 +79,22 @@ pub(super) async fn fetch_own_setting(
         Err(error) if is_unset(&error) => Ok(Value::Null),
         response => response,
     }
+}
+
+/// Fails if the requests for a subject's versions would reach another subject.
+pub(super) async fn check_not_alias(
+    registry: &mut RegistryClient,
+    subject: &str,
+) -> Result<(), CommandError> {
+    let config = fetch_own_setting(registry, "config", subject).await?;
+    let Some(target) = config["alias"].as_str().filter(|target| !target.is_empty()) else {
+        return Ok(());
+    };
+
+    Err(CommandError::refused(escape_line(&format!(
+        "{subject} is an alias of {target}, so its own versions can't be reached: remove the alias \
+         for the move, and set it again afterwards"
+    ))))
 }
 
 /// Returns the subjects of all contexts, including the soft-deleted ones.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::export::fetch_own_setting;
+use super::export::{check_not_alias, fetch_own_setting};
 use super::flags::SchemaCommonArgs;
 use super::register::read_input_file;
 use super::settings::unset_setting;
@@ -21,8 +21,8 @@ use crate::registry::schemas::{StoredSchema, SubjectVersion, as_i32, qualify_sub
 /// The size from which a file is refused: four times what corelog's registry stores.
 const FILE_BYTES_MAX: u64 = 512 << 20;
 /// The fields of an exported version that a registration takes.
-const REGISTERED_FIELDS: [&str; 7] =
-    ["id", "version", "schemaType", "schema", "references", "metadata", "ruleSet"];
+const REGISTERED_FIELDS: [&str; 8] =
+    ["id", "guid", "version", "schemaType", "schema", "references", "metadata", "ruleSet"];
 
 /// The arguments of `corelog schema import`.
 #[derive(Args)]
@@ -104,6 +104,10 @@ impl<'a> RegistryExport<'a> {
     }
 
     async fn import_into(&self, registry: &mut RegistryClient) -> Result<(), CommandError> {
+        for subject in self.subjects() {
+            check_not_alias(registry, subject).await?;
+        }
+
         // The mode that each scope has at the end: the exported one, or else its present one.
         let mut final_modes = BTreeMap::new();
         for subject in self.subjects() {

@@ -41,7 +41,7 @@ pub(super) struct ShowSchemaArgs {
     /// The id by which records name the schema.
     #[arg(long, value_name = "N", conflicts_with = "version", value_parser = value_parser!(i32).range(0..))]
     id: Option<i32>,
-    /// Print only the schema's text. A pipe or a file gets it exactly as it was registered.
+    /// Print only the schema's text. A pipe or a file gets it exactly as it is stored.
     #[arg(long, conflicts_with = "format")]
     text: bool,
     #[command(flatten)]

@@ -124,6 +124,19 @@ fn an_alias_stands_for_its_subject() {
 }
 
 #[test]
+fn no_new_version_references_an_alias() {
+    let client = RegistryClient::new();
+    let _node = client.start_node();
+    client.register("old", &record("Old", &[]));
+    client.register("new", &record("New", &[]));
+    client.ok("PUT /config/old", &json!({ "alias": "new" }));
+
+    let references = json!([{ "name": "Old", "subject": "old", "version": 1 }]);
+    let body = json!({ "schema": r#"["null","Old"]"#, "references": references });
+    client.fails("POST /subjects/user/versions", &body, 42201);
+}
+
+#[test]
 fn a_burst_of_one_schema_in_another_spelling_is_served() {
     let client = RegistryClient::new();
     let _node = client.start_node();

@@ -12,6 +12,8 @@ fn filled_node() -> RegistryNode {
     node.register("orders-value", ORDER);
     node.register(":.staging:orders-value", MONEY);
     node.register("gone", r#""long""#);
+    node.run_ok("schema compatibility backward_transitive --subject :.__GLOBAL:", "");
+    node.run_ok("schema compatibility none --subject orders-value", "");
 
     let with_price = order_with(r#"{"name":"price","type":"Money"}"#);
     node.run_ok(
@@ -45,6 +47,8 @@ fn an_import_gives_the_same_versions_ids_and_settings_however_often_it_runs() {
     let expected = content(&export);
     assert_eq!(expected["config"]["compatibilityLevel"], "NONE");
     assert_eq!(expected["subjects"][":.staging:"]["config"]["compatibilityLevel"], "FORWARD");
+    let shared = &expected["subjects"][":.__GLOBAL:"]["config"];
+    assert_eq!(shared["compatibilityLevel"], "BACKWARD_TRANSITIVE");
     assert_eq!(expected["subjects"]["z/money"]["mode"], "READONLY");
 
     let target = RegistryNode::start();
@@ -77,4 +81,21 @@ fn a_cut_file_changes_nothing_and_a_taken_id_keeps_its_schema() {
 
     node.run_ok("schema import -", &export);
     assert_eq!(content(&node.run_ok("schema export", "")), content(&export));
+}
+
+#[test]
+fn an_import_keeps_guids_and_no_subject_moves_through_its_alias() {
+    let source = RegistryNode::start();
+    source.register("old", MONEY);
+    let mut export = content(&source.run_ok("schema export", ""));
+    export["versions"][0]["guid"] = "00112233-4455-6677-8899-aabbccddeeff".into();
+
+    let target = RegistryNode::start();
+    target.run_ok("schema import -", &export.to_string());
+    assert_eq!(content(&target.run_ok("schema export", "")), export);
+
+    export["subjects"]["old"] = json!({ "config": { "alias": "new" } });
+    target.run_ok("schema import -", &export.to_string());
+    target.assert_fails("schema export", "", 1, "old is an alias of new");
+    target.assert_fails("schema import -", &export.to_string(), 1, "old is an alias of new");
 }
