@@ -6,13 +6,15 @@ use std::time::Duration;
 use corelog_base::{CollectTree, CoreId, GroupId, NodeId, RaftMember};
 use corelog_cluster::core_of;
 
+use crate::replica::LOG_START_WAIT;
 use crate::replication::isr;
 use crate::status::report::LeaderReport;
 use crate::view::View;
 
 /// The lag above which a voter is reported as lagging. A voter that had all committed records more
 /// recently could complete a quorum without a noticeable pause.
-pub(crate) const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
+const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
+const _: () = assert!(2 * VOTER_LAG_MAX.as_millis() < LOG_START_WAIT.as_millis());
 
 /// Returns the replication status of each Raft group that this core leads.
 pub(crate) fn leader_reports(view: &View<'_>) -> Vec<LeaderReport> {

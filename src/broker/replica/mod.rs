@@ -48,7 +48,8 @@ mod write;
 pub(crate) use clock::{ClockCheckpoint, ClusterTime, SteadyClock};
 pub(crate) use cx::{ReadRange, ReplicaContext, ReplicaEnv, ReplicaEvent};
 pub(crate) use maintenance::{
-    DeletionPermit, DeletionPlan, LogStartBounds, LogStartDelay, MaintenanceSchedule,
+    DeletionPermit, DeletionPlan, LOG_START_WAIT, LogStartBounds, LogStartDelay,
+    MaintenanceSchedule,
 };
 pub(crate) use read::{FetchWithAborted, LoadedSpillFiles, PartitionReadOptions, ReplicaReader};
 pub(crate) use recovery::{AckedDurability, RestoredPartition, checkpoint_after_lost_batches};

@@ -67,7 +67,7 @@ impl ImportArgs {
         let mut registry = self.common.client().await?;
         export.import_into(&mut registry).await.map_err(|error| CommandError {
             hint: Some(format!(
-                "{}Repeat the import once that is mended. Until then, its subjects may stay in the \
+                "{}Repeat the import once that is resolved. Until then, its subjects may stay in the \
                  mode IMPORT: 'corelog schema mode --subject SUBJECT --unset' ends that.",
                 error.hint.as_ref().map_or(String::new(), |hint| format!("{hint} "))
             )),

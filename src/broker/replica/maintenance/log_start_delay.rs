@@ -4,12 +4,9 @@ use std::time::Duration;
 
 use corelog_base::{LogIndex, LogStart, Monotonic};
 
-use crate::health::local_groups::VOTER_LAG_MAX;
-
 /// How long any log start waits for a lagging replica. A replica that `may-stop` has just counted
 /// on must not need a snapshot a moment later, so this is well above the lag that it accepts.
-pub(super) const LOG_START_WAIT: Duration = Duration::from_secs(5);
-const _: () = assert!(LOG_START_WAIT.as_millis() > 2 * VOTER_LAG_MAX.as_millis());
+pub(crate) const LOG_START_WAIT: Duration = Duration::from_secs(5);
 
 /// Delays the advance of the log start for lagging replicas, for a limited time.
 ///

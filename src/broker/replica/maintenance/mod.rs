@@ -10,7 +10,7 @@ mod schedule;
 mod write_times;
 
 pub(crate) use deletion::{DeletionPermit, DeletionPlan};
-pub(crate) use log_start_delay::{LogStartBounds, LogStartDelay};
+pub(crate) use log_start_delay::{LOG_START_WAIT, LogStartBounds, LogStartDelay};
 #[cfg(test)]
 pub(super) use round::MaintenanceRound;
 pub(super) use round::MaintenanceState;
