@@ -106,10 +106,9 @@ def ids_stay_unique_after_two_recoveries(context):
 
 
 def ids_stay_unique_after_empty_recoveries(context):
-    cluster, ids = RegistryCluster(context, 3), Ids()
+    # Without this setting, the registry would add replicas.
+    cluster, ids = RegistryCluster(context, 3, settings=["broker.offsets.topic.replication.factor=1"]), Ids()
     cluster.start_and_heal()
-    # Otherwise the registry would add replicas.
-    cluster.run("cluster", "config", "set", "offsets.topic.replication.factor=1")
     cluster.run("topic", "create", TOPIC, "-p", "1", "-r", "1", "-c", "cleanup.policy=compact")
     for _ in range(2):
         lost_id = ids.register_on(cluster.nodes)

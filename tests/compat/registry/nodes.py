@@ -20,8 +20,8 @@ def as_flags(flag, settings):
 class RegistryNode(Node):
     """A node whose next start follows `has_registry`."""
 
-    def __init__(self, folder, port, binary, node_id):
-        super().__init__(folder, port, binary, ["--node-id", str(node_id), *as_flags("-s", NODE_SETTINGS)])
+    def __init__(self, folder, port, binary, node_id, settings):
+        super().__init__(folder, port, binary, ["--node-id", str(node_id), *as_flags("-s", [*NODE_SETTINGS, *settings])])
         self.id, self.has_registry = node_id, True
         self.registry = self.connect()
 
@@ -45,9 +45,10 @@ class RegistryNode(Node):
 class RegistryCluster(Cluster):
     """Nodes with the ids from 1 on, which are not started yet. The end of the check ends them."""
 
-    def __init__(self, context, count, port_distance=0):
+    def __init__(self, context, count, port_distance=0, settings=()):
         ports = ports_from(context.port + port_distance, count)
-        super().__init__([RegistryNode(context.folder, port, context.binary, at) for at, port in enumerate(ports, 1)], context.binary)
+        nodes = [RegistryNode(context.folder, port, context.binary, at, settings) for at, port in enumerate(ports, 1)]
+        super().__init__(nodes, context.binary)
         for node in self.nodes:
             node.join(",".join(node.name for node in self.nodes))
             context.cleanup.callback(node.close)
