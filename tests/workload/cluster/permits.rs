@@ -205,11 +205,16 @@ pub fn compaction_beside_a_short_absence(seed: u64) {
         let leader = &cluster.nodes[0];
         topic.alter_config(leader, ("delete.retention.ms", "0")).await;
 
-        let time_to_compact = async || {
+        let time_to_compact = async |stopped: Option<&ClusterNode>| {
             cluster.rt.sleep(CLEANUP_WAIT).await;
             let before = compacted_record_count(leader);
             let began = cluster.rt.now();
-            while compacted_record_count(leader) == before {
+            if let Some(node) = stopped {
+                assert!(node.stop(&cluster.rt).await);
+            }
+
+            // All replicas have the first few records that go, so those need no wait.
+            while compacted_record_count(leader) < before + 5 {
                 assert!(cluster.rt.now().since(began) < CLEANUP_WAIT, "nothing is compacted");
                 topic.write_batch().await;
                 cluster.rt.sleep(Duration::from_millis(100)).await;
@@ -217,9 +222,8 @@ pub fn compaction_beside_a_short_absence(seed: u64) {
             cluster.rt.now().since(began)
         };
 
-        let with_all = time_to_compact().await;
-        assert!(cluster.nodes[2].stop(&cluster.rt).await);
-        let without_one = time_to_compact().await;
+        let with_all = time_to_compact(None).await;
+        let without_one = time_to_compact(Some(&cluster.nodes[2])).await;
         let wait = Duration::from_secs(5);
         assert!(with_all < wait && wait <= without_one, "{with_all:?}, {without_one:?}");
     });
