@@ -34,8 +34,8 @@ pub enum Error {
     TimedOut,
     /// The producer has been fenced by a write with a newer producer epoch.
     ProducerFenced,
-    /// The batch is out of order: sequence numbers are missing before it. For the schema
-    /// registry, the log has changed since it was read.
+    /// The batch is out of order: sequence numbers are missing before it. For a conditional
+    /// append, the log has changed since it was read.
     SequenceGap,
     /// The batch is a duplicate of one so old that its offset is no longer cached.
     SequenceForgotten,

@@ -60,11 +60,11 @@ pub use api::admin_requests;
 pub use api::{
     AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchOptions,
     FetchPart, FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
-    MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
-    OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
-    ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
-    RecordLocation, RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
-    TransactionVerification, TrimPart,
+    LookupService, MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart,
+    OffsetLookupResult, OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize,
+    ProducePart, ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus,
+    QuorumStatus, RecordLocation, RemainingReplica, ReplicaTraffic, ShardCounters,
+    TransactionStatusPart, TransactionVerification, TrimPart,
 };
 pub use core::{
     BrokerSetup, BrokerTransport, FramePriority, MeshEndpoint, NoPeers, OpenedBroker, Tiering,

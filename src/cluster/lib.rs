@@ -50,8 +50,8 @@ pub use caller_codec::{decode_caller, encode_caller};
 pub use codec::{decode, decode_policy_request, encode, encode_policy_request};
 pub use config::{
     ConfigAccess, ConfigDefinition, ConfigSource, ConfigType, ConfigValidator, ConnectionLimits,
-    DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR, ShareOffsetReset, StaticBrokerConfig, broker_definitions,
-    group_definitions, nearest_name, topic_definitions,
+    DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR, SchemaValidation, ShareOffsetReset, StaticBrokerConfig,
+    SubjectStrategy, broker_definitions, group_definitions, nearest_name, topic_definitions,
 };
 pub use error::{Error, ErrorKind};
 pub use group_settings::{GroupSettings, ShareSettings, StreamsSettings};
@@ -82,10 +82,10 @@ pub use policy::{
 };
 pub use record::{
     AdmittedNode, ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, LEVEL_FEATURE,
-    LEVEL_OF_DEFERRED_COMMITS, LEVEL_OF_RAFT_BUNDLES, LEVEL_OF_SAFE_DEFAULTS, ListenerAddress,
-    MetadataRecord, MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration,
-    NodeState, OffsetFloor, PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS,
-    TopicCreated,
+    LEVEL_OF_DEFERRED_COMMITS, LEVEL_OF_FULL_REGISTRY, LEVEL_OF_RAFT_BUNDLES,
+    LEVEL_OF_SAFE_DEFAULTS, ListenerAddress, MetadataRecord, MetadataSnapshot, MoveReason,
+    NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState, OffsetFloor, PartitionMove,
+    PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
 };
 pub use settings::{
     BrokerSettings, CleanupPolicy, CompactionSettings, Compression, Durability, GroupLimits,

@@ -118,6 +118,10 @@ pub const LEVEL_OF_DEFERRED_COMMITS: u16 = 10;
 /// on the connection of the appends. Version 0.6 reads neither.
 pub const LEVEL_OF_RAFT_BUNDLES: u16 = 10;
 
+/// The feature level from which topics can validate schemas, and all registries apply the settings
+/// and know the GUIDs that version 0.6 lacks.
+pub const LEVEL_OF_FULL_REGISTRY: u16 = 10;
+
 /// The oldest feature level at which this version serves: that of the previous release. The
 /// controller raises a cluster below it, so no code needs a gate on this level or a lower one.
 pub const FEATURE_LEVEL_MIN: u16 = 9;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::config::{
     BALANCE_ENABLE, ConfigLayers, Configs, ConnectionLimits, RACK_AWARE_SELECTOR,
-    RANGE_ASSIGNOR_CLASS, REMOTE_COPY_RATE, REMOTE_FETCH_RATE, broker_definition, list_elements,
-    topic_definition,
+    RANGE_ASSIGNOR_CLASS, REMOTE_COPY_RATE, REMOTE_FETCH_RATE, SchemaValidation, broker_definition,
+    list_elements, topic_definition,
 };
 use crate::throttle::{self, ThrottledReplicas};
 use crate::{GroupSettings, TieringSettings};
@@ -98,6 +98,7 @@ pub struct TopicSettings {
     /// The maximum time by which a timestamp may be ahead of the broker's clock. `None` means no
     /// limit.
     pub timestamp_after_max: Option<Duration>,
+    pub schema_validation: SchemaValidation,
     pub min_insync_replicas: u32,
     /// Whether replicas may move automatically to less loaded nodes.
     pub balancing_enabled: bool,
@@ -239,6 +240,7 @@ impl TopicSettings {
             uses_log_append_time: text("message.timestamp.type") == "LogAppendTime",
             timestamp_before_max: optional_millis(long("message.timestamp.before.max.ms")),
             timestamp_after_max: optional_millis(long("message.timestamp.after.max.ms")),
+            schema_validation: SchemaValidation::resolve(configs, layers),
             min_insync_replicas: u32::try_from(long("min.insync.replicas")).unwrap_or(1),
             balancing_enabled: text(BALANCE_ENABLE) == "true",
             throttled_leaders: ThrottledReplicas::parse(&text(

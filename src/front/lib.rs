@@ -14,6 +14,7 @@ mod connection;
 pub mod kafka;
 mod linger;
 pub mod login;
+mod named_locks;
 pub mod native;
 pub mod operation;
 mod quota;
@@ -30,6 +31,7 @@ pub use connection::{
 };
 pub use connection::{LendingCounters, ListenerMeshEnd, build_listener_mesh};
 pub use linger::linger;
+pub use named_locks::NamedLocks;
 pub use operation::{api_name, error_name};
 pub use quota::{QuotaAccount, QuotaLedger};
 pub use sasl::SaslOptions;

@@ -193,7 +193,7 @@ impl ProcessLimits {
         let registry = match settings.registry_listen {
             Some(_) => format!(
                 ". The schema registry takes {} MiB of that",
-                corelog_admin::registry::MEMORY_BYTES >> 20
+                corelog_registry::MEMORY_BYTES >> 20
             ),
             None => String::new(),
         };
@@ -220,8 +220,7 @@ pub(super) fn needed_bytes(settings: &NodeSettings, cores: u16, peer_cores: &[u1
     let peer_tls_bytes = settings.security_dir().map_or(0, |_| corelog_peers::TLS_CONNECTION_BYTES);
     let peer_socket_bytes = corelog_peers::CONNECTION_BUFFER_BYTES + peer_tls_bytes;
 
-    let registry_bytes =
-        settings.registry_listen.map_or(0, |_| corelog_admin::registry::MEMORY_BYTES);
+    let registry_bytes = settings.registry_listen.map_or(0, |_| corelog_registry::MEMORY_BYTES);
 
     BASE_BYTES
         + registry_bytes

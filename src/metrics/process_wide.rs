@@ -1,7 +1,7 @@
 //! Process-wide counters and gauges that any thread can update. `/metrics` exposes them.
 //!
 //! An update takes a lock. So use them for rare events, such as a refusal, and never for each
-//! request.
+//! request on a core.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -26,6 +26,10 @@ pub static AUDIT_LINES_DROPPED: ProcessMetric = ProcessMetric::new();
 pub static CONNECTIONS_LIMITED: ProcessMetric = ProcessMetric::new();
 /// The time for which clients were throttled, by quota, such as `producer_byte_rate`.
 pub static THROTTLED_SECONDS: ProcessMetric = ProcessMetric::new();
+/// The number of the schema registry's responses, by HTTP status.
+pub static REGISTRY_REQUESTS: ProcessMetric = ProcessMetric::new();
+/// The time that the schema registry has taken for its responses. It has no label.
+pub static REGISTRY_REQUEST_SECONDS: ProcessMetric = ProcessMetric::new();
 /// The expiry time of each certificate in seconds since 1970, by the certificate's purpose.
 pub static CERTIFICATE_EXPIRY: ProcessMetric = ProcessMetric::new();
 /// The validity period of each certificate in seconds, by the certificate's purpose.

@@ -31,9 +31,9 @@ mod registry_listener;
 mod server;
 mod text_check;
 
-pub use corelog_admin::registry::run_if_schema_worker;
 pub use corelog_cluster::FEATURE_LEVEL_MIN;
 pub use corelog_peers::PeerTlsStage;
+pub use corelog_registry::run_if_schema_worker;
 pub use cores::metrics::metric_descriptions;
 pub use cores::stages::CoreStats;
 pub use offline::log_tools;

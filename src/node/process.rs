@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use corelog_admin::http::{self, HttpState};
-use corelog_admin::registry::Registry;
 use corelog_base::{CoreId, entropy};
 use corelog_config::{HTTP_LISTENER_NAME, HostPort, ListenerKind, NodeSettings};
 use corelog_data_dir::blocking::run_blocking;
@@ -39,6 +38,7 @@ use corelog_host::systemd::SystemdNotifier;
 use corelog_host::volume::check_volume;
 use corelog_log::JournalId;
 use corelog_node_error::{Context, Error, ExitReason};
+use corelog_registry::Registry;
 use corelog_rt::backend::Boxed;
 use corelog_rt::{
     BoxFuture, CoreHeartbeats, CorePlan, CoreThreads, PortReservation, Runtime, RuntimeKind,

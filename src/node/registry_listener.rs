@@ -1,10 +1,10 @@
 //! The optional listener of the schema registry.
 
 use corelog_admin::http::{self, HttpState};
-use corelog_admin::registry::{Registry, RegistryPort};
 use corelog_config::{ListenerKind, NodeSettings, REGISTRY_LISTENER_NAME};
 use corelog_host::checks::wait_for_port;
 use corelog_node_error::{Context, Error};
+use corelog_registry::{Registry, RegistryPort};
 use corelog_rt::Runtime;
 
 /// The part of the process's file descriptors that the registry's connections may take.

@@ -26,9 +26,9 @@ pub enum AppendOrigin {
     Abort(EndMarker),
     /// The mirror process. The batch has its offsets already.
     Mirror { generation: u32 },
-    /// The schema registry. The batch has no producer, and is valid only if the log still ends at
-    /// its base offset.
-    Registry,
+    /// A writer that has read the whole log. The batch has no producer, and is valid only if the
+    /// log still ends at its base offset.
+    Conditional,
 }
 
 /// The result for a batch that has passed the leader's checks: it is new, or a duplicate.
@@ -66,7 +66,7 @@ pub enum BatchRefusal {
     CoordinatorFenced,
     /// The partition's mirroring role accepts no batches of this origin.
     WrongRole,
-    /// A batch of the mirror or the registry does not start at the log's end.
+    /// A mirrored or conditional batch does not start at the log's end.
     OffsetMismatch,
 }
 
@@ -365,7 +365,7 @@ impl Partition {
         origin: AppendOrigin,
     ) -> Result<BatchAdmission, BatchRefusal> {
         let verdict = match (origin, producer_batch(header)) {
-            (AppendOrigin::Mirror { .. } | AppendOrigin::Registry, _)
+            (AppendOrigin::Mirror { .. } | AppendOrigin::Conditional, _)
                 if header.base_offset != self.next_offset =>
             {
                 return Err(BatchRefusal::OffsetMismatch);
@@ -376,7 +376,7 @@ impl Partition {
             (AppendOrigin::Marker(marker, rule), _) => {
                 self.producers.check_marker(&transaction_end(header, marker), rule)
             }
-            (AppendOrigin::Mirror { .. } | AppendOrigin::Registry, _) | (_, None) => {
+            (AppendOrigin::Mirror { .. } | AppendOrigin::Conditional, _) | (_, None) => {
                 ProducerVerdict::Append
             }
             (AppendOrigin::Coordinator, Some(batch)) => {
@@ -420,7 +420,7 @@ impl Partition {
                 }
             }
             // A mirrored batch is never checked against its producer's state.
-            AppendOrigin::Mirror { .. } | AppendOrigin::Registry => {}
+            AppendOrigin::Mirror { .. } | AppendOrigin::Conditional => {}
         }
 
         self.next_offset = base.plus(i64::from(header.last_offset_delta) + 1);

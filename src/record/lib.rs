@@ -37,10 +37,12 @@ mod iter;
 mod lookup;
 mod lz4;
 mod marker;
+mod named_schemas;
 mod owned;
 mod partitioner;
 mod recompress;
 mod records;
+mod schema_key;
 mod snappy;
 mod stamp;
 mod thin;
@@ -58,10 +60,15 @@ pub use header::{BatchAttributes, BatchHeader};
 pub use iter::{BatchIter, Record, RecordHeader, RecordHeaders, RecordIter, iter_batches};
 pub use lookup::{first_record_at_or_after, max_timestamp_record};
 pub use marker::EndMarker;
+pub use named_schemas::{NAMED_SCHEMAS_MAX, NamedSchemas, SchemaOfPart};
 pub use owned::{OwnedRecord, owned_records, owned_records_section};
 pub use partitioner::{StickyPartitioner, key_partition};
 pub use recompress::recompress;
 pub use records::{BatchRecords, read_records, records_section};
+pub use schema_key::{KeyOrValue, SchemaKey, join_record, split_record};
 pub use stamp::{stamp, stamp_append_time, stamp_max_timestamp, stamp_producer};
 pub use thin::{BatchCompactor, CompactionRecord, CompactionRecords, without_records};
-pub use validate::{ValidationPolicy, record_errors, validate_produced_batch, verify_batch};
+pub use validate::{
+    ValidationPolicy, record_errors, validate_and_collect_schemas, validate_produced_batch,
+    verify_batch,
+};

@@ -5,7 +5,7 @@ use corelog_base::{ProducerId, TimestampMs, crc32c};
 use crate::codec::inspect_decompressed;
 use crate::header::ATTRIBUTES_POSITION;
 use crate::records::{decompress_section, raw_section};
-use crate::{BatchHeader, Codec, Error, ErrorKind, Record, RecordIter};
+use crate::{BatchHeader, Codec, Error, ErrorKind, NamedSchemas, Record, RecordIter};
 
 /// The requirements of a topic on the batches of producers.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +79,29 @@ pub fn validate_produced_batch(
     batch: &[u8],
     policy: &ValidationPolicy,
 ) -> Result<BatchHeader, Error> {
+    validate_and_visit(batch, policy, |_, _| {})
+}
+
+/// Checks a batch as [`validate_produced_batch`] does, and collects the schemas of its records in
+/// the same pass. Compressed records are always checked.
+///
+/// # Errors
+/// The same as for [`validate_produced_batch`].
+pub fn validate_and_collect_schemas(
+    batch: &[u8],
+    policy: &ValidationPolicy,
+    schemas: &mut NamedSchemas,
+) -> Result<BatchHeader, Error> {
+    let policy = ValidationPolicy { check_compressed_records: true, ..*policy };
+    validate_and_visit(batch, &policy, |index, record| schemas.add(index, record))
+}
+
+/// Checks a produced batch, and calls `visit` with the index of each record that it has checked.
+fn validate_and_visit(
+    batch: &[u8],
+    policy: &ValidationPolicy,
+    visit: impl FnMut(u32, &Record<'_>),
+) -> Result<BatchHeader, Error> {
     let mut header = verify_batch(batch)?;
     check_header(&header)?;
 
@@ -90,7 +113,7 @@ pub fn validate_produced_batch(
     }
 
     let raw = raw_section(&header, batch)?;
-    let check = |section: &[u8]| check_records(&header, section, policy);
+    let check = |section: &[u8]| check_records(&header, section, policy, visit);
     header.max_timestamp = match codec {
         Codec::None => check(raw)?,
         _ => inspect_decompressed(codec, raw, policy.decompressed_bytes_max, check)?,
@@ -104,11 +127,13 @@ fn check_records(
     header: &BatchHeader,
     section: &[u8],
     policy: &ValidationPolicy,
+    mut visit: impl FnMut(u32, &Record<'_>),
 ) -> Result<TimestampMs, Error> {
     let mut latest = TimestampMs::NONE;
     for (index, record) in (0u32..).zip(RecordIter::new(header, section)) {
         let record = record?;
         check_record(&record, policy).map_err(|error| error.for_record(index))?;
+        visit(index, &record);
         latest = latest.max(record.timestamp);
     }
     Ok(latest)

@@ -25,7 +25,7 @@ impl RecordCodec {
         }
     }
 
-    /// Returns a payload as JSON on one line. `payload` is what [`crate::split_record`] returns.
+    /// Returns a payload as JSON on one line. `payload` is what [`corelog_record::split_record`] returns.
     /// For Protobuf, it begins with the indexes of its message.
     ///
     /// # Errors
@@ -67,6 +67,6 @@ impl RecordCodec {
             Self::Avro(codec) => codec.encode(json)?,
             Self::Json(codec) => codec.encode(json)?,
         };
-        Ok(crate::framing::join_record(id, &payload))
+        Ok(corelog_record::join_record(id, &payload))
     }
 }

@@ -20,6 +20,10 @@ const PAGE_LIMITS: DecodeLimits =
 /// references in it. With its escapes, it must still fit into a record.
 const GROWN_TEXT_BYTES_MAX: usize = 512 << 10;
 
+/// The words by which a refusal reports that a [`Job::Compare`] has failed. Its error code is that
+/// of an invalid schema.
+pub const NOT_COMPARABLE: &str = "the schema can't be compared with a stored version";
+
 /// A request to the child process.
 #[derive(Serialize, Deserialize)]
 pub enum Job {
@@ -29,6 +33,9 @@ pub enum Job {
     Compare { reader: SchemaSource, writer: SchemaSource },
     /// Gives the `ReducedDigest` of a schema: see [`ParsedSchema::reduced_form`].
     Reduce(SchemaSource),
+    /// Gives the `Names` by which subjects can be called after a schema: see
+    /// [`ParsedSchema::record_names`].
+    NameRecords(SchemaSource),
     /// Gives a schema's `Text` in another format.
     Render(SchemaSource, TextFormat),
     /// Gives the `Records` for payloads, which are in base64.
@@ -56,6 +63,7 @@ pub enum JobOutput {
         canonical_text: Option<String>,
     },
     Reasons(Vec<String>),
+    Names(Vec<String>),
     Text(String),
     ReducedDigest(Option<[u8; 32]>),
     /// The JSON of each payload.
@@ -92,6 +100,7 @@ impl Job {
                     AvroSchema::parse(source, Strictness::Stored)?.print_resolved()?
                 }
             }),
+            Self::NameRecords(source) => JobOutput::Names(parse_stored(source)?.record_names()),
             Self::Reduce(source) => JobOutput::ReducedDigest(
                 parse_stored(source)?.reduced_form().map(|form| Sha256::digest(form).into()),
             ),

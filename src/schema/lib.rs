@@ -7,7 +7,6 @@
 
 mod avro;
 mod codec;
-mod framing;
 mod job;
 mod json;
 mod json_text;
@@ -17,13 +16,14 @@ mod parsed;
 mod protobuf;
 mod record_json;
 mod source;
+mod subjects;
 
 pub use codec::RecordCodec;
-pub use framing::{SchemaKey, split_record};
-pub use job::{Job, JobOutput, TextFormat};
+pub use job::{Job, JobOutput, NOT_COMPARABLE, TextFormat};
 pub use limits::DecodeLimits;
 pub use parsed::ParsedSchema;
 pub use protobuf::{
     is_serialized_descriptor, move_map_entries_last, print_descriptor, serialize_descriptor,
 };
 pub use source::{Import, SchemaError, SchemaSource, SchemaType, Strictness};
+pub use subjects::{ALL_CONTEXTS, GLOBAL_CONTEXT, context_of, topic_of};

@@ -56,6 +56,16 @@ impl ParsedSchema {
         }
     }
 
+    /// Returns the names that the subject strategies by record can give to this schema: the full
+    /// name of Avro's type, that of each of Protobuf's messages, or JSON Schema's title.
+    pub fn record_names(&self) -> Vec<String> {
+        match self {
+            Self::Avro(schema) => Vec::from_iter(schema.full_name().map(str::to_owned)),
+            Self::Protobuf(schema) => schema.message_names(),
+            Self::Json(schema) => Vec::from_iter(schema.title().map(str::to_owned)),
+        }
+    }
+
     /// Returns why a reader with this schema can't read all records of `writer`: one sentence per
     /// reason, which names the field. It is empty if the schemas are compatible.
     ///

@@ -121,7 +121,7 @@ fn alerts_dashboard_and_manual_use_only_metrics_that_exist() {
     let alerts = run("", &["generate", "alerts"], "");
     let dashboard = run("", &["generate", "grafana"], "");
     assert_eq!((alerts.0, dashboard.0), (0, 0));
-    assert_eq!(alerts.1.matches("- alert: ").count(), 20);
+    assert_eq!(alerts.1.matches("- alert: ").count(), 21);
     let panels = serde_json::from_str::<Value>(&dashboard.1).unwrap()["panels"].take();
     assert!(panels.as_array().unwrap().len() > 20);
 

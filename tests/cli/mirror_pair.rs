@@ -264,6 +264,27 @@ fn tiering_in_one_cluster_is_a_difference_and_a_raised_retention_is_logged() {
 }
 
 #[test]
+fn a_mirror_follows_no_validation_and_its_records_are_not_validated() {
+    let with_registry =
+        || Broker::start_with(&["-s", &format!("registry.listen={}", free_address())]);
+    let pair = ClusterPair::new(with_registry(), with_registry());
+    must(&pair.source, "topic create t -p 1");
+    let _mirror = pair.start_mirror(&["--topics", "t"]);
+    pair.until_caught_up("t");
+
+    for (cluster, part) in [(&pair.source, "key"), (&pair.destination, "value")] {
+        let line = format!("topic alter t -s confluent.{part}.schema.validation=true");
+        until::until_success(&cluster.address, &words(&line));
+    }
+    assert_eq!(pair.source.run(&["produce", "t"], "text\n").0, 0);
+    until_said(&pair.destination, "consume t -e", "text");
+
+    let difference = "validates schemas differently: it has confluent.key.schema.validation=true";
+    let output = command(&pair, "promote t", 0);
+    assert!(output.contains(difference), "{output}");
+}
+
+#[test]
 fn tiering_at_the_standby_of_a_compacted_topic_stops_a_switch_before_the_fence() {
     let bucket = LocalBucket::start();
     let pair = ClusterPair::new(Broker::start(), bucket.start_broker("standby"));

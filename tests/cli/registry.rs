@@ -11,6 +11,7 @@ mod parameters;
 mod protobuf;
 mod rights;
 mod routes;
+mod validation;
 
 use std::io::Read;
 use std::net::TcpStream;

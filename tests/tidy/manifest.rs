@@ -65,7 +65,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "admin",
         &[
-            "schema",
             "tier",
             "tls",
             "tls-stream",
@@ -80,6 +79,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "cluster",
             "coordinator",
             "front",
+        ],
+    ),
+    ("schema", &["record"]),
+    (
+        "registry",
+        &[
+            "admin", "base", "broker", "cluster", "front", "metrics", "record", "rt", "schema",
+            "tls",
         ],
     ),
     ("node-error", &["log", "tls"]),
@@ -106,6 +113,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "host",
         &[
             "admin",
+            "registry",
             "base",
             "broker",
             "config",
@@ -161,6 +169,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "registry",
             "node-error",
             "data-dir",
             "config",

@@ -25,15 +25,15 @@ use super::guard::GuardedStream;
 /// The longest head of a request. A token may have 16 KiB.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// The size up to which a body needs no share of a budget. So probes are never refused.
-pub(crate) const SMALL_BODY_BYTES: usize = 16 << 10;
+pub const SMALL_BODY_BYTES: usize = 16 << 10;
 /// How long a response may wait for its client, once another response needs its memory.
 const CONTENDED_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// A response whose body is in memory.
-pub(crate) type HttpResponse = Response<Full<Bytes>>;
+pub type HttpResponse = Response<Full<Bytes>>;
 
 /// The memory for the responses of one listener that wait for their clients.
-pub(crate) struct ResponseBudget {
+pub struct ResponseBudget {
     bytes_max: usize,
     /// Builds the small, retriable response that replaces one that doesn't fit.
     refusal: fn(&'static str) -> HttpResponse,
@@ -53,7 +53,7 @@ struct ResponseShare {
 struct BudgetedBody(Arc<ResponseShare>);
 
 /// Passes each request of `stream` to `respond`, until the connection ends.
-pub(crate) async fn serve_connection<F: Future<Output = HttpResponse>>(
+pub async fn serve_connection<F: Future<Output = HttpResponse>>(
     stream: GuardedStream<impl AsyncRead + AsyncWrite + Unpin>,
     budget: &ResponseBudget,
     respond: impl Fn(Request<Incoming>) -> F,
@@ -81,7 +81,7 @@ pub(crate) async fn serve_connection<F: Future<Output = HttpResponse>>(
 }
 
 impl ResponseBudget {
-    pub(crate) fn new(bytes_max: usize, refusal: fn(&'static str) -> HttpResponse) -> Self {
+    pub fn new(bytes_max: usize, refusal: fn(&'static str) -> HttpResponse) -> Self {
         Self { bytes_max, refusal, shares: Mutex::default() }
     }
 

@@ -20,7 +20,7 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A TCP listener that gives each connection an idle timeout, and closes the oldest connection when
 /// there are too many.
-pub(crate) struct GuardedListener {
+pub struct GuardedListener {
     listener: TcpListener,
     /// How long a connection may stay open without the server writing to it.
     idle_timeout: Duration,
@@ -30,7 +30,7 @@ pub(crate) struct GuardedListener {
 }
 
 impl GuardedListener {
-    pub(crate) fn new(listener: TcpListener, idle_timeout: Duration) -> Self {
+    pub fn new(listener: TcpListener, idle_timeout: Duration) -> Self {
         Self {
             listener,
             idle_timeout,
@@ -39,7 +39,7 @@ impl GuardedListener {
         }
     }
 
-    pub(crate) fn with_connections_max(self, connections_max: usize) -> Self {
+    pub fn with_connections_max(self, connections_max: usize) -> Self {
         Self { connections_max: connections_max.max(1), ..self }
     }
 
@@ -64,7 +64,7 @@ impl GuardedListener {
     }
 
     /// Waits for the next connection. A failed accept is logged and retried.
-    pub(crate) async fn accept(&mut self) -> GuardedStream<TcpStream> {
+    pub async fn accept(&mut self) -> GuardedStream<TcpStream> {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => return self.admit(stream),
@@ -82,7 +82,7 @@ impl GuardedListener {
 ///
 /// Received bytes don't reset the timer, because a client could send a request byte by byte
 /// forever.
-pub(crate) struct GuardedStream<S> {
+pub struct GuardedStream<S> {
     stream: S,
     expiry: ConnectionExpiry,
 }
@@ -99,7 +99,7 @@ struct ConnectionExpiry {
 impl GuardedStream<TcpStream> {
     /// Wraps the socket in the stream that `handshake` returns, such as TLS, and passes its second
     /// result through. The idle deadline and eviction also apply during the handshake.
-    pub(crate) async fn upgrade<S, T, F: Future<Output = io::Result<(S, T)>>>(
+    pub async fn upgrade<S, T, F: Future<Output = io::Result<(S, T)>>>(
         self,
         handshake: impl FnOnce(TcpStream) -> F,
     ) -> io::Result<(GuardedStream<S>, T)> {

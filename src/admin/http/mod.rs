@@ -17,11 +17,12 @@ mod server;
 mod state;
 mod stream_adapter;
 
-pub(crate) use connection::{HttpResponse, ResponseBudget, SMALL_BODY_BYTES, serve_connection};
-pub(crate) use guard::GuardedListener;
+pub use connection::{HttpResponse, ResponseBudget, SMALL_BODY_BYTES, serve_connection};
+pub use guard::{GuardedListener, GuardedStream};
 pub use metrics_server::serve_metrics;
-pub(crate) use origin::HttpOrigin;
-pub(crate) use port::establish_connection;
+pub use origin::HttpOrigin;
+pub use port::establish_connection;
 pub use port::{HttpPeer, HttpPort};
 pub use server::{listen, serve};
 pub use state::HttpState;
+pub use stream_adapter::StreamAdapter;

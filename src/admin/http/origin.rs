@@ -13,7 +13,7 @@ const PROXY_HEADERS: [&str; 6] =
 
 /// Where an HTTP request comes from, according to its socket addresses and headers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum HttpOrigin {
+pub enum HttpOrigin {
     /// A client on this machine has connected directly, to `localhost` or an IP address.
     Loopback,
     /// The client is on another machine, or a local proxy has forwarded the request.

@@ -53,7 +53,7 @@ impl From<TcpListener> for HttpPort {
 
 impl HttpPeer {
     /// Returns the origin of a request with these headers on this connection.
-    pub(crate) fn origin(&self, headers: &HeaderMap) -> HttpOrigin {
+    pub fn origin(&self, headers: &HeaderMap) -> HttpOrigin {
         let peer = self.address.ip();
         let local = self.local_address.ip();
         HttpOrigin::classify(ConnectionAddresses { peer, local }, headers)
@@ -61,7 +61,7 @@ impl HttpPeer {
 
     /// Returns why `path` is forbidden on this connection regardless of credentials, or `None` if
     /// it is not.
-    pub(crate) fn forbidden_reason(&self, path: &str) -> Option<&'static str> {
+    pub fn forbidden_reason(&self, path: &str) -> Option<&'static str> {
         self.probes_only_reason.filter(|_| !matches!(path, "/live" | "/ready"))
     }
 }
@@ -77,7 +77,7 @@ pub(super) fn forbidden_response(reason: &'static str) -> Response<Full<Bytes>> 
 
 /// Waits for the client's first byte, and performs a TLS handshake if the client starts one.
 /// Returns the stream and the client's identity.
-pub(crate) async fn establish_connection(
+pub async fn establish_connection(
     stream: TcpStream,
     tls: Option<ListenerTls>,
     handshake_timeout: Duration,

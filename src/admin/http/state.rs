@@ -46,7 +46,7 @@ impl HttpState {
     }
 
     /// Returns the authenticator of HTTP requests, or `None` if no login is required.
-    pub(crate) fn authenticator(&self) -> Option<Arc<HttpAuthenticator>> {
+    pub fn authenticator(&self) -> Option<Arc<HttpAuthenticator>> {
         self.with_inner(|inner| inner.authenticator.clone())
     }
 

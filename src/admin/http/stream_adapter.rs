@@ -23,7 +23,7 @@ const WRITE_BYTES_MAX: usize = 16 << 10;
 type PendingIo<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 
 /// Implements tokio's `AsyncRead` and `AsyncWrite` for a plain or TLS stream with owned buffers.
-pub(crate) struct StreamAdapter {
+pub struct StreamAdapter {
     stream: MaybeTls<TokioSocket>,
     /// Received bytes that the reader has not consumed yet.
     unread: BytesMut,

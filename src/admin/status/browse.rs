@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corelog_base::{Offset, PartitionIndex, TimestampMs, TopicId};
-use corelog_broker::{OffsetQuery, PartitionKey};
+use corelog_base::{NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
+use corelog_broker::{Broker, OffsetQuery, PartitionKey};
 use corelog_cluster::{MetadataImage, PartitionRegistration, QuotaKind, TopicImage};
 use corelog_front::ClientIdentity;
 use corelog_record::key_partition;
@@ -15,7 +15,6 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
 use super::collector::CORE_REQUEST_TIMEOUT;
-use super::core_requests::StatusCoreRequest;
 use super::decoding::SchemaDecoding;
 use super::error::StatusError;
 use super::lookup::LookupRequest;
@@ -48,6 +47,21 @@ pub(crate) struct RecordSearch {
     pub(crate) partition: Option<PartitionIndex>,
     pub(crate) from: SearchStart,
     pub(crate) filter: RecordSearchFilter,
+}
+
+/// The leader and the out-of-sync replicas of one partition.
+struct ReplicaOverview {
+    /// The leader, or `None` if the partition is offline.
+    leader: Option<NodeId>,
+    /// The nodes whose replicas lack records or are unreachable.
+    out_of_sync: Vec<NodeId>,
+}
+
+impl ReplicaOverview {
+    fn of(broker: &Broker, key: PartitionKey) -> Self {
+        let out_of_sync = broker.out_of_sync_replicas(key).into_iter().map(|replica| replica.node);
+        Self { leader: broker.available_leader(key), out_of_sync: out_of_sync.collect() }
+    }
 }
 
 impl StatusService {
@@ -104,7 +118,7 @@ impl StatusService {
         let topic = find_topic(&image, &search.topic)?;
         let key = select_partition(topic, &search)?;
         let replicas =
-            self.call_core(|reply_to| StatusCoreRequest::Replicas(key, reply_to)).await?;
+            self.call_core(async move |broker| ReplicaOverview::of(&broker, key)).await?;
         if replicas.leader.is_none() {
             return Err(StatusError::unavailable("this partition is offline"));
         }
@@ -208,7 +222,7 @@ impl StatusService {
         while scan.next_offset < end && !scan.is_full() {
             let read_offset = scan.next_offset;
             let read = self
-                .call_core(|reply_to| StatusCoreRequest::ReadBatches(key, read_offset, reply_to))
+                .call_core(async move |broker| broker.read_at_leader(key, read_offset).await)
                 .await?;
             let batches = read.map_err(|error| {
                 StatusError::unavailable(format!("read offset {read_offset}: {error}"))
@@ -246,7 +260,7 @@ impl StatusService {
         key: PartitionKey,
         partition: &PartitionRegistration,
     ) -> Result<Value, StatusError> {
-        let status = self.call_core(|reply_to| StatusCoreRequest::Replicas(key, reply_to)).await?;
+        let status = self.call_core(async move |broker| ReplicaOverview::of(&broker, key)).await?;
 
         let mut offsets = [None, None];
         if status.leader.is_some() {
@@ -274,7 +288,7 @@ impl StatusService {
         query: OffsetQuery,
     ) -> Result<Offset, StatusError> {
         let offset =
-            self.call_core(|reply_to| StatusCoreRequest::QueryOffset(key, query, reply_to)).await?;
+            self.call_core(async move |broker| broker.offset_at_leader(key, query).await).await?;
         offset.map_err(|error| {
             StatusError::unavailable(format!("query the partition's leader: {error}"))
         })
@@ -283,17 +297,17 @@ impl StatusService {
     /// Fetches the current metadata image from core 0.
     pub(super) async fn fetch_image(&self) -> Result<Arc<MetadataImage>, StatusError> {
         let node = self.broker_context()?.local_node;
-        let reply = self.0.core_requests.call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image);
+        let reply =
+            self.0.core_calls.call(CORE_REQUEST_TIMEOUT, async |broker| broker.shared_image());
         reply.await.map_err(|error| StatusError::core_unavailable(node, error))
     }
 
-    /// Sends core 0 the request that `make_request` builds around a reply channel, and waits up to
-    /// [`CORE_REQUEST_TIMEOUT`] for the reply.
-    pub(super) async fn call_core<T>(
+    /// Runs `call` on core 0, and waits up to [`CORE_REQUEST_TIMEOUT`] for its result.
+    pub(super) async fn call_core<T: Send + 'static>(
         &self,
-        make_request: impl FnOnce(tokio::sync::oneshot::Sender<T>) -> StatusCoreRequest,
+        call: impl AsyncFnOnce(Broker) -> T + Send + 'static,
     ) -> Result<T, StatusError> {
-        let reply = self.0.core_requests.call(CORE_REQUEST_TIMEOUT, make_request);
+        let reply = self.0.core_calls.call(CORE_REQUEST_TIMEOUT, call);
         reply.await.map_err(StatusError::unavailable)
     }
 

@@ -11,8 +11,8 @@ use corelog_metrics::{ClusterOverview, FindingSummary, MetricsReport, ReceivedRe
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::core_requests::{CoreRequestError, CoreRequestQueue, StatusCoreRequest};
 use super::topology::topology_status;
+use crate::core_calls::{CoreCallError, CoreCallQueue};
 
 /// How long a status is reused for further viewers.
 const STATUS_CACHE_TTL: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ const FINDINGS_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// The cluster's status with the metadata image from which it was built, or why it could not be
 /// built.
 pub(super) type StatusSnapshotResult =
-    Result<Arc<(ClusterOverview, Arc<MetadataImage>)>, CoreRequestError>;
+    Result<Arc<(ClusterOverview, Arc<MetadataImage>)>, CoreCallError>;
 
 /// Collects and caches the reports and the health findings of all nodes.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl StatusCollector {
     pub(super) async fn status(
         &self,
         local_node: NodeId,
-        core_requests: &CoreRequestQueue,
+        core_calls: &CoreCallQueue,
     ) -> StatusSnapshotResult {
         let mut cache = self.cache.lock().await;
         if let Some((built_at, cached)) = &cache.last_snapshot
@@ -81,15 +81,15 @@ impl StatusCollector {
             cache.reports.insert(local_node, (Instant::now(), report));
         }
 
-        let snapshot = cache.build_status(local_node, core_requests).await;
+        let snapshot = cache.build_status(local_node, core_calls).await;
         cache.last_snapshot = Some((Instant::now(), snapshot.clone()));
         snapshot
     }
 
     /// Fetches the other nodes' reports into the cache, without building a status.
-    pub(super) async fn refresh_reports(&self, core_requests: &CoreRequestQueue) {
+    pub(super) async fn refresh_reports(&self, core_calls: &CoreCallQueue) {
         // Ignore the error: if core 0 doesn't reply, a viewer's own request reports that.
-        drop(self.cache.lock().await.refresh_reports(core_requests).await);
+        drop(self.cache.lock().await.refresh_reports(core_calls).await);
     }
 
     /// Requests a refresh of the health findings, and returns recent ones. Returns
@@ -109,11 +109,12 @@ impl StatusCollector {
 
     /// Collects the cluster's health findings whenever a viewer has requested them, with
     /// [`FINDINGS_PAUSE`] between rounds.
-    pub(super) async fn run_findings_refresh(&self, core_requests: &CoreRequestQueue) -> ! {
+    pub(super) async fn run_findings_refresh(&self, core_calls: &CoreCallQueue) -> ! {
         loop {
             self.findings_requested.notified().await;
-            if let Ok(findings) =
-                core_requests.call(FINDINGS_ROUND_TIMEOUT, StatusCoreRequest::Findings).await
+            if let Ok(findings) = core_calls
+                .call(FINDINGS_ROUND_TIMEOUT, async |broker| broker.cluster_findings().await)
+                .await
             {
                 self.findings.send_replace(Some((Instant::now(), findings)));
             }
@@ -127,17 +128,19 @@ impl ReportCache {
     /// Returns the current metadata image.
     async fn refresh_reports(
         &mut self,
-        core_requests: &CoreRequestQueue,
-    ) -> Result<Arc<MetadataImage>, CoreRequestError> {
-        for (node, encoded) in
-            core_requests.call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::PeerReports).await?
+        core_calls: &CoreCallQueue,
+    ) -> Result<Arc<MetadataImage>, CoreCallError> {
+        for (node, encoded) in core_calls
+            .call(CORE_REQUEST_TIMEOUT, async |broker| broker.peer_status_reports().await)
+            .await?
         {
             if let Some(report) = MetricsReport::decode(&encoded) {
                 self.reports.insert(node, (Instant::now(), report));
             }
         }
 
-        let image = core_requests.call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image).await?;
+        let image =
+            core_calls.call(CORE_REQUEST_TIMEOUT, async |broker| broker.shared_image()).await?;
         self.reports.retain(|node, _| image.node(*node).is_some());
         Ok(image)
     }
@@ -146,10 +149,11 @@ impl ReportCache {
     async fn build_status(
         &mut self,
         local_node: NodeId,
-        core_requests: &CoreRequestQueue,
+        core_calls: &CoreCallQueue,
     ) -> StatusSnapshotResult {
-        let image = self.refresh_reports(core_requests).await?;
-        let health = core_requests.call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Health).await?;
+        let image = self.refresh_reports(core_calls).await?;
+        let health =
+            core_calls.call(CORE_REQUEST_TIMEOUT, async |broker| broker.cached_health()).await?;
 
         let reports = self.reports.iter().map(|(node, (received_at, report))| ReceivedReport {
             node: node.0,

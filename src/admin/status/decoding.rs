@@ -4,8 +4,7 @@
 //! schema, and the registry's child process does the decoding.
 
 use corelog_front::ClientIdentity;
-use corelog_record::Record;
-use corelog_schema::{SchemaKey, split_record};
+use corelog_record::{KeyOrValue, Record, SchemaKey, split_record};
 use serde_json::json;
 use tokio::task::JoinHandle;
 
@@ -34,25 +33,25 @@ pub(super) struct SchemaPayload {
 }
 
 /// A key or a value for the [`FieldDecoder`].
-pub(crate) struct EncodedField {
+pub struct EncodedField {
     /// The subject of its topic, such as `orders-value`.
-    pub(crate) subject: String,
-    pub(crate) key: SchemaKey,
-    pub(crate) payload: Vec<u8>,
+    pub subject: String,
+    pub key: SchemaKey,
+    pub payload: Vec<u8>,
 }
 
 /// A key or a value as JSON, with the id of its schema.
 #[derive(Clone)]
-pub(crate) struct DecodedField {
-    pub(crate) id: i32,
-    pub(crate) json: String,
+pub struct DecodedField {
+    pub id: i32,
+    pub json: String,
 }
 
 /// A decoded field, or the reason for the viewer.
-pub(crate) type FieldResult = Result<DecodedField, String>;
+pub type FieldResult = Result<DecodedField, String>;
 
 /// The schema registry, as the status page uses it.
-pub(crate) trait FieldDecoder: Send + Sync {
+pub trait FieldDecoder: Send + Sync {
     /// Starts to decode those fields whose schemas the viewer may see.
     fn decode(
         &self,
@@ -68,17 +67,13 @@ impl SchemaDecoding {
             return Vec::new();
         }
 
-        let parts =
-            [("key", record.key, "__key_schema_id"), ("value", record.value, "__value_schema_id")];
-        let split = |(part, bytes, header_key): (_, Option<&[u8]>, &str)| {
-            let headers = record.headers().filter(|header| header.key == header_key.as_bytes());
-            let header = headers.last().and_then(|header| header.value);
-            let (schema, payload) = split_record(bytes?, header)?;
+        let split = |part: KeyOrValue| {
+            let (schema, payload) = split_record(record.part(part)?, record.schema_header(part))?;
 
             let bytes = (payload.len() <= PAYLOAD_BYTES_MAX).then(|| payload.into_owned());
-            Some(SchemaPayload { part, schema, bytes })
+            Some(SchemaPayload { part: part.name(), schema, bytes })
         };
-        parts.into_iter().filter_map(split).collect()
+        KeyOrValue::BOTH.into_iter().filter_map(split).collect()
     }
 }
 

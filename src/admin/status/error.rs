@@ -2,7 +2,7 @@
 
 use corelog_base::NodeId;
 
-use super::core_requests::CoreRequestError;
+use crate::core_calls::CoreCallError;
 
 /// Why a request to the status service has failed. Each variant holds a message for the viewer.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(crate) enum StatusError {
 
 impl StatusError {
     /// Returns the error for a request to which core 0 of `node` has not replied.
-    pub(super) fn core_unavailable(node: NodeId, error: CoreRequestError) -> Self {
+    pub(super) fn core_unavailable(node: NodeId, error: CoreCallError) -> Self {
         Self::Unavailable(format!("query core 0 of node {node}: {error}"))
     }
 

@@ -14,12 +14,11 @@ use tokio::time::timeout;
 
 use super::breakdown::{ConsumerLag, PartitionLoad};
 use super::collector::CORE_REQUEST_TIMEOUT;
-use super::core_requests::StatusCoreRequest;
 use super::error::StatusError;
-use super::group_snapshot::GroupLookupOutcome;
-use super::log_extents::LogExtent;
+use super::group_snapshot::{GroupLookupOutcome, describe_local_group};
+use super::log_extents::{LogExtent, local_extents};
 use super::service::StatusService;
-use super::transactions::{TransactionOutcome, TransactionalBatch};
+use super::transactions::{TransactionOutcome, TransactionalBatch, local_outcomes};
 
 /// The maximum size of a response to a lookup, which shares a connection with votes and heartbeats.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
@@ -98,7 +97,7 @@ impl StatusService {
         })?;
 
         let request = encode_json(&lookup);
-        let remote = self.call_core(|reply_to| StatusCoreRequest::Lookup(request, reply_to));
+        let remote = self.call_core(async |broker| broker.look_up_on_peers(request).await);
         let (local, remote) = tokio::join!(self.look_up_locally(lookup), remote);
 
         let mut results = BTreeMap::from([(self.broker_context()?.local_node, local)]);
@@ -152,28 +151,29 @@ impl StatusService {
             }
             LookupRequest::Extents(topic, partitions) => {
                 let request =
-                    |reply_to| StatusCoreRequest::Extents(TopicId(topic), partitions, reply_to);
+                    async move |broker| local_extents(&broker, TopicId(topic), partitions).await;
                 let extents = self.call_core(request).await;
                 response.extents = extents.map_err(|error| error.message().to_owned())?;
             }
             LookupRequest::Outcomes(topic, batches) => {
                 let request =
-                    |reply_to| StatusCoreRequest::Outcomes(TopicId(topic), batches, reply_to);
+                    async move |broker| local_outcomes(&broker, TopicId(topic), batches).await;
                 let outcomes = self.call_core(request).await;
                 response.outcomes = outcomes.map_err(|error| error.message().to_owned())?;
             }
             LookupRequest::Group(id) => {
-                let core_requests = &self.0.core_requests;
-                let described = core_requests
-                    .call(CORE_REQUEST_TIMEOUT, |reply_to| {
-                        StatusCoreRequest::DescribeGroup(id.clone(), reply_to)
+                let core_calls = &self.0.core_calls;
+                let group_id = id.clone();
+                let described = core_calls
+                    .call(CORE_REQUEST_TIMEOUT, async move |broker| {
+                        describe_local_group(&broker, &group_id).await
                     })
                     .await
                     .map_err(|error| error.to_string())?;
                 response.group = described.map_err(|error| error.to_string())?;
 
-                let image = core_requests
-                    .call(CORE_REQUEST_TIMEOUT, StatusCoreRequest::Image)
+                let image = core_calls
+                    .call(CORE_REQUEST_TIMEOUT, async |broker| broker.shared_image())
                     .await
                     .map_err(|error| error.to_string())?;
                 for row in self.breakdowns().lags().filter(|row| *row.group == *id) {

@@ -11,7 +11,6 @@ mod audited_reads;
 mod breakdown;
 mod browse;
 mod collector;
-mod core_requests;
 mod decoding;
 mod error;
 mod field_search;
@@ -33,8 +32,8 @@ mod transactions;
 
 pub use breakdown::{ConsumerLag, PartitionBreakdown, PartitionLag};
 pub(crate) use browse::{RecordSearch, SearchStart};
-pub(crate) use core_requests::{CoreRequestQueue, StatusCoreRequest};
-pub(crate) use decoding::{DecodedField, EncodedField, FieldDecoder, FieldResult, SchemaDecoding};
+pub(crate) use decoding::SchemaDecoding;
+pub use decoding::{DecodedField, EncodedField, FieldDecoder, FieldResult};
 pub(crate) use error::StatusError;
 pub(crate) use field_search::SearchTerm;
 pub(crate) use listing::ListQuery;

@@ -11,7 +11,6 @@ use corelog_front::ClientIdentity;
 use corelog_front::QuotaAccount;
 use tokio::time::{Instant, sleep};
 
-use super::core_requests::StatusCoreRequest;
 use super::error::StatusError;
 use super::service::StatusService;
 
@@ -104,7 +103,7 @@ impl StatusService {
         viewer: &ClientIdentity,
     ) -> Result<(QuotaAccount, Monotonic), StatusError> {
         let image = self.fetch_image().await?;
-        let now = self.call_core(StatusCoreRequest::Now).await?;
+        let now = self.call_core(async |broker| broker.runtime().now()).await?;
         let account = QuotaAccount::default();
         let ledger = &self.broker_context()?.ledger;
         account.update(now, image.quotas(), ledger, viewer.principal.clone());

@@ -50,11 +50,10 @@ impl StatusService {
     /// Sets or clears this node's warning about incomplete scrapes.
     pub(super) fn publish_scrape_warning(&self) {
         let warning = self.with_incomplete_scrapes(|scrapes| scrapes.warning(Instant::now()));
-        self.0.core_requests.put_finding(
-            METRICS_HIDDEN,
-            FindingSubject::Node,
-            warning.map(Finding::new),
-        );
+        let finding = warning.map(Finding::new);
+        self.0
+            .core_calls
+            .post(|broker| broker.put_finding(METRICS_HIDDEN, FindingSubject::Node, finding));
     }
 
     fn with_incomplete_scrapes<O>(&self, access: impl FnOnce(&mut IncompleteScrapes) -> O) -> O {

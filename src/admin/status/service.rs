@@ -20,12 +20,12 @@ use tokio::time::sleep;
 use super::audited_reads::AuditedReads;
 use super::breakdown::{BreakdownHistory, PartitionBreakdown};
 use super::collector::StatusCollector;
-use super::core_requests::{CoreRequestError, CoreRequestQueue};
 use super::decoding::FieldDecoder;
 use super::error::StatusError;
 use super::permission::ViewerPermissions;
 use super::scrapes::IncompleteScrapes;
 use super::topology::status_finding;
+use crate::core_calls::{CoreCallError, CoreCallQueue};
 
 /// The maximum number of status requests from cores that wait for the housekeeping thread.
 const QUEUED_STATUS_REQUESTS_MAX: usize = 64;
@@ -51,7 +51,7 @@ pub struct StatusService(pub(super) Arc<StatusServiceState>);
 pub(super) struct StatusServiceState {
     /// The node's id, access control and quotas. Empty until [`StatusService::attach`].
     broker_context: OnceLock<BrokerContext>,
-    pub(super) core_requests: CoreRequestQueue,
+    pub(super) core_calls: CoreCallQueue,
     /// Bounds the concurrent requests for partitions and records.
     pub(super) browse_permits: Semaphore,
     pub(super) audited_reads: AuditedReads,
@@ -92,7 +92,7 @@ impl Default for StatusServiceState {
         let (request_sender, request_receiver) = mpsc::channel(QUEUED_STATUS_REQUESTS_MAX);
         Self {
             broker_context: OnceLock::new(),
-            core_requests: CoreRequestQueue::default(),
+            core_calls: CoreCallQueue::default(),
             browse_permits: Semaphore::new(CONCURRENT_BROWSES_MAX),
             audited_reads: AuditedReads::default(),
             lookup_permits: Semaphore::new(CONCURRENT_LOOKUPS_MAX),
@@ -122,10 +122,10 @@ impl StatusService {
             access: access.clone(),
             ledger: ledger.clone(),
         });
-        self.0.core_requests.spawn_worker(broker);
+        self.0.core_calls.spawn_worker(broker);
 
         let service = self.clone();
-        broker.set_status_lookup_handler(move |request| {
+        broker.set_lookup_handler(corelog_broker::LookupService::StatusPage, move |request| {
             let runtime = service.0.housekeeping_runtime.get();
             let task =
                 runtime.map(|runtime| runtime.spawn(service.clone().handle_peer_lookup(request)));
@@ -158,7 +158,7 @@ impl StatusService {
 
         let shared = Arc::clone(&self.0);
         tokio::spawn(
-            async move { shared.collector.run_findings_refresh(&shared.core_requests).await },
+            async move { shared.collector.run_findings_refresh(&shared.core_calls).await },
         );
 
         let service = self.clone();
@@ -167,20 +167,22 @@ impl StatusService {
             loop {
                 sleep(REPORT_COLLECTION_INTERVAL).await;
                 service.publish_scrape_warning();
-                shared.collector.refresh_reports(&shared.core_requests).await;
+                shared.collector.refresh_reports(&shared.core_calls).await;
             }
         });
     }
 
     /// Lets the status page decode records with the schemas of this node's registry.
-    pub(crate) fn set_field_decoder(&self, decoder: Box<dyn FieldDecoder>) {
+    pub fn set_field_decoder(&self, decoder: Box<dyn FieldDecoder>) {
         self.0.field_decoder.get_or_init(|| decoder);
     }
 
     /// Publishes this node's latest report to viewers and to the other nodes.
     pub fn publish_report(&self, report: MetricsReport, cluster: &ClusterMetrics) {
         if cluster.nodes > 1 {
-            self.0.core_requests.publish_report(report.clone().encode().into());
+            // A report that is dropped, because core 0 hangs, is followed by the next in a second.
+            let encoded = report.clone().encode().into();
+            self.0.core_calls.post(|broker| broker.publish_status_report(encoded));
         }
         self.0.collector.set_local_report(report);
     }
@@ -225,7 +227,7 @@ impl StatusService {
         &self,
     ) -> Result<Arc<(ClusterOverview, Arc<MetadataImage>)>, StatusError> {
         let node = self.broker_context()?.local_node;
-        let snapshot = self.0.collector.status(node, &self.0.core_requests).await;
+        let snapshot = self.0.collector.status(node, &self.0.core_calls).await;
         snapshot.map_err(|error| StatusError::core_unavailable(node, error))
     }
 
@@ -277,7 +279,7 @@ impl StatusService {
     /// Returns the node's id, access control and quotas. Fails until core 0 has attached.
     pub(super) fn broker_context(&self) -> Result<&BrokerContext, StatusError> {
         let context = self.0.broker_context.get();
-        context.ok_or_else(|| StatusError::unavailable(CoreRequestError::NotServing))
+        context.ok_or_else(|| StatusError::unavailable(CoreCallError::NotServing))
     }
 
     /// Returns the checker of the viewer's ACLs in `image`.

@@ -10,10 +10,10 @@ mod types;
 pub use types::{
     AbortedTransaction, Acks, EndMarker, EpochLookupPart, EpochLookupResult, FetchOptions,
     FetchPart, FetchRequest, FetchSource, FetchedPartition, Isolation, Leadership, ListOffsetPart,
-    MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart, OffsetLookupResult,
-    OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize, ProducePart,
-    ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus, QuorumStatus,
-    RecordLocation, RemainingReplica, ReplicaTraffic, ShardCounters, TransactionStatusPart,
-    TransactionVerification, TrimPart,
+    LookupService, MarkerEpochRule, MarkerPart, MirrorHolder, MirrorLogRange, MirrorPart,
+    OffsetLookupResult, OffsetQuery, Outcomes, PartitionKey, PartitionRoute, PartitionSize,
+    ProducePart, ProduceRequest, ProducedBatch, ProducerInfo, ProducerTransactionStatus,
+    QuorumStatus, RecordLocation, RemainingReplica, ReplicaTraffic, ShardCounters,
+    TransactionStatusPart, TransactionVerification, TrimPart,
 };
 pub(crate) use types::{ClockReport, InspectionResult, ReplicaInspection};

@@ -354,6 +354,14 @@ pub enum OffsetQuery {
     EarliestPendingUpload,
 }
 
+/// A service whose handler other nodes can call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LookupService {
+    StatusPage,
+    /// The schema registry. Nodes serve its lookups from feature level 10 on.
+    Registry,
+}
+
 /// The offset lookup for one partition of a ListOffsets request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListOffsetPart {

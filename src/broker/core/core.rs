@@ -13,10 +13,10 @@ use corelog_log::Log;
 use corelog_rt::mesh::Mesh;
 use corelog_rt::{Credit, Credits, Gate, Notify, Runtime, Shared};
 
+use super::lookups::PublishedStatus;
 use super::peer_response::{response_traffic, to_peer_response};
 use super::pending::{PendingReply, PendingRequests};
 use super::raft_sender::RaftSendBuffers;
-use super::status_exchange::PublishedStatus;
 use super::tier::CoreTier;
 use super::transport::BrokerTransport;
 use crate::fetch::CursorSet;
@@ -61,7 +61,7 @@ pub(crate) struct Core {
     pub(super) raft_send_buffers: Cell<RaftSendBuffers>,
     /// The nodes that have been sent all of this core's leader announcements.
     pub(super) informed_nodes: Shared<BTreeSet<NodeId>>,
-    /// The metrics and the lookup handler that this node offers to other nodes' status pages.
+    /// The metrics and the lookup handlers that this node offers to other nodes.
     pub(crate) published_status: Shared<PublishedStatus>,
     /// The producer ids that this core has reserved and not assigned yet.
     pub(crate) producer_ids: Shared<ProducerIdBlock>,

@@ -9,7 +9,7 @@ use corelog_coordinator::CoordinatorRequest;
 
 use super::core::Core;
 use super::tier::read_probes;
-use super::{health, preferred_election, status_exchange, watches, witness};
+use super::{health, lookups, preferred_election, watches, witness};
 use crate::api::{OffsetQuery, TransactionVerification};
 use crate::remote::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
 use crate::replication::follower;
@@ -146,9 +146,9 @@ fn handle_peer_request(core: &Rc<Core>, reply_to: ReplyTo, request: PeerRequest)
             return witness::handle_witness_request(core, reply_to, &nodes);
         }
         PeerRequest::ProbeObject(key) => return read_probes::probe_for_peer(core, reply_to, key),
-        PeerRequest::Status => return status_exchange::handle_status_request(core, reply_to),
-        PeerRequest::StatusLookup(query) => {
-            return status_exchange::handle_lookup_request(core, reply_to, query);
+        PeerRequest::Status => return lookups::handle_status_request(core, reply_to),
+        PeerRequest::Lookup(service, query) => {
+            return lookups::handle_lookup_request(core, reply_to, service, query);
         }
         PeerRequest::Admin(request) => ShardRequest::Admin(request),
         PeerRequest::Quorum => ShardRequest::Quorum,

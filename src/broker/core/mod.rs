@@ -10,8 +10,8 @@ mod announce;
 mod announce_test;
 mod clock_file;
 pub(crate) mod controller;
+pub(crate) mod lookups;
 mod peer_response;
-pub(crate) mod status_exchange;
 // "Core" means a CPU core, as everywhere else.
 #[allow(clippy::module_inception)]
 mod core;

@@ -18,6 +18,8 @@ const SHARED_ADDRESS: FindingKind = FindingKind::problem("shared_address");
 const SHARED_LOOPBACK: FindingKind = FindingKind::warning("shared_loopback");
 /// The warning that native clients on other machines reach only some of the nodes.
 const NATIVE_UNREACHABLE: FindingKind = FindingKind::warning("native_unreachable");
+/// The problem that a topic validates schemas, and no node runs the registry.
+const NO_REGISTRY: FindingKind = FindingKind::problem("no_registry");
 /// The warning that a partition has two replicas, and so tolerates no failure.
 const TWO_REPLICAS: FindingKind = FindingKind::warning("two_replicas");
 /// The warning that replicas of a partition share a rack although another rack is available.
@@ -62,6 +64,7 @@ pub(crate) fn cluster_findings(
     add_stalled_elections(reports, &mut findings);
     super::recoveries::add_findings(reports, &mut findings);
     add_two_replica_warnings(image, &mut findings);
+    add_missing_registry(image, &mut findings);
     super::acls::add_findings(view, reports, &mut findings);
     add_shared_rack_warnings(image, &mut findings);
 
@@ -158,6 +161,22 @@ fn add_stalled_elections(reports: &NodeReports<'_>, findings: &mut Findings) {
         // nothing while an election is possible.
         let finding = Finding::new(message).with_command("corelog cluster recover");
         findings.set(NO_ELECTION, FindingSubject::Group(partition.group), finding);
+    }
+}
+
+/// Adds a problem for each partition that accepts no schema, because no registry can confirm one.
+fn add_missing_registry(image: &MetadataImage, findings: &mut Findings) {
+    if image.has_registry() {
+        return;
+    }
+
+    let finding = Finding::new(
+        "the topic validates schemas, but no node runs the schema registry, so its producers wait: \
+         set registry.listen on a node, or turn the validation off",
+    );
+    let topics = image.topics().filter(|topic| topic.settings().schema_validation.is_on());
+    for partition in topics.flat_map(|topic| topic.partitions()) {
+        findings.set(NO_REGISTRY, FindingSubject::Group(partition.group), finding.clone());
     }
 }
 

@@ -19,14 +19,16 @@ use corelog_consensus::PeerMessage;
 use corelog_coordinator::transactions::{TxnReply, TxnRequest};
 
 use super::codecs::{
-    AdmittedV2, DiskCodec, EarlyDropCodec, ElectPreferredCodec, EnvelopeCodec, FileReportV1,
-    ForceWithJumpV1, ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec, LeadersCodec,
-    LookupCodec, MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftBundleCodec, RaftCodec,
-    RaftFrameEncoder, RecordsV1, RequestV1, RequestV2, RequestV3, ResolveV1, ResolvedV1,
-    ResponseV1, ResponseV3, Rkyv, SchemasAppendV1, StatusCodec, TierCodec, WitnessCodec,
+    AdmittedV2, ConditionalAppendV1, DiskCodec, EarlyDropCodec, ElectPreferredCodec, EnvelopeCodec,
+    FileReportV1, ForceWithJumpV1, ForwardedV1, HealthCodec, InspectV1, InspectedV1, IsrCodec,
+    LeadersCodec, MirrorCodec, ObjectProbeCodec, PolicyCodec, RaftBundleCodec, RaftCodec,
+    RaftFrameEncoder, RecordsV1, RegistryLookupCodec, RequestV1, RequestV2, RequestV3, ResolveV1,
+    ResolvedV1, ResponseV1, ResponseV3, Rkyv, StatusCodec, StatusLookupCodec, TierCodec,
+    WitnessCodec,
 };
 use super::define_calls::define_calls;
 use super::frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse};
+use crate::api::LookupService;
 use crate::api::admin::{AdminReply, AdminRequest};
 
 define_calls! {
@@ -241,10 +243,10 @@ define_calls! {
             request: PeerRequest::Forwarded(ForwardedRequest::Append(..)),
             response: PeerResponse::Produced(_),
         }
-        /// Appends a batch of the schema registry at its topic's leader, if the log is unchanged.
-        AppendSchemas {
-            kind: 52, codec: Rkyv<SchemasAppendV1>,
-            request: PeerRequest::Forwarded(ForwardedRequest::AppendSchemas(_)),
+        /// Appends a batch at a partition's leader, if the log is unchanged.
+        AppendIfUnchanged {
+            kind: 52, codec: Rkyv<ConditionalAppendV1>,
+            request: PeerRequest::Forwarded(ForwardedRequest::AppendIfUnchanged(_)),
             response: PeerResponse::Produced(_),
         }
         /// Looks up an offset at a partition's leader.
@@ -261,8 +263,14 @@ define_calls! {
         }
         /// Reads the details of a topic or consumer group for the status page.
         StatusLookup {
-            kind: 62, codec: LookupCodec,
-            request: PeerRequest::StatusLookup(_),
+            kind: 62, codec: StatusLookupCodec,
+            request: PeerRequest::Lookup(LookupService::StatusPage, _),
+            response: PeerResponse::Status(_),
+        }
+        /// Checks schemas with the receiver's registry, for a topic that validates them.
+        RegistryLookup {
+            kind: 63, codec: RegistryLookupCodec,
+            request: PeerRequest::Lookup(LookupService::Registry, _),
             response: PeerResponse::Status(_),
         }
     }

@@ -12,8 +12,8 @@ use super::{SegmentRequest, SegmentResponse};
 use crate::api::admin::{AdminReply, AdminRequest};
 use crate::api::items::MarkerItem;
 use crate::api::{
-    ClockReport, InspectionResult, OffsetQuery, ProducedBatch, QuorumStatus, RemainingReplica,
-    ReplicaInspection,
+    ClockReport, InspectionResult, LookupService, OffsetQuery, ProducedBatch, QuorumStatus,
+    RemainingReplica, ReplicaInspection,
 };
 use crate::status::cluster::IsrUpdates;
 use crate::status::leaders::LeaderAnnouncement;
@@ -85,8 +85,8 @@ pub(crate) enum PeerRequest {
     ProbeObject(String),
     /// Requests the metrics that the receiver has published for the status page.
     Status,
-    /// Requests details for the status page. The query is opaque to the broker.
-    StatusLookup(Bytes),
+    /// Runs the handler of a service beside the broker. The query is opaque to the broker.
+    Lookup(LookupService, Bytes),
 }
 
 /// An operation that a node forwards to a partition's leader, for dead letters, the status page
@@ -99,15 +99,15 @@ pub(crate) enum ForwardedRequest {
     Append(GroupId, BatchHeader, BytesMut),
     /// Looks up an offset, like Kafka's ListOffsets.
     Offset(GroupId, OffsetQuery),
-    /// Appends one batch of the schema registry, if the log is as the registry has read it.
-    AppendSchemas(SchemasAppend),
+    /// Appends one batch, if the log is as its writer has read it.
+    AppendIfUnchanged(ConditionalAppend),
 }
 
-/// A batch of the schema registry, with the conditions on which it is appended.
+/// A batch without a producer, with the conditions on which it is appended.
 #[derive(PartialEq, Debug)]
-pub(crate) struct SchemasAppend {
+pub(crate) struct ConditionalAppend {
     pub(crate) group: GroupId,
-    /// The generation that the guard for schema ids must have at the leader.
+    /// The generation that the topic's log must have in the leader's metadata.
     pub(crate) generation: u32,
     /// The header of `batch`. The log must end at its base offset.
     pub(crate) header: BatchHeader,
@@ -150,7 +150,7 @@ pub(crate) enum PeerResponse {
     ObjectProbed {
         is_readable: bool,
     },
-    /// Metrics or a lookup's result for the status page. The bytes are opaque to the broker.
+    /// Metrics for the status page, or a lookup's result. The bytes are opaque to the broker.
     Status(Bytes),
 }
 

@@ -122,7 +122,7 @@ fn each_request_has_a_sample() {
             PeerRequest::Forwarded(ForwardedRequest::Read(..)),
             PeerRequest::Forwarded(ForwardedRequest::Append(..)),
             PeerRequest::Forwarded(ForwardedRequest::Offset(..)),
-            PeerRequest::Forwarded(ForwardedRequest::AppendSchemas(_)),
+            PeerRequest::Forwarded(ForwardedRequest::AppendIfUnchanged(_)),
             PeerRequest::Segment(_, SegmentRequest::List),
             PeerRequest::Segment(_, SegmentRequest::Map(_)),
             PeerRequest::Segment(_, SegmentRequest::Bytes(..)),
@@ -132,7 +132,8 @@ fn each_request_has_a_sample() {
             PeerRequest::Witness(_),
             PeerRequest::ProbeObject(_),
             PeerRequest::Status,
-            PeerRequest::StatusLookup(_),
+            PeerRequest::Lookup(crate::LookupService::StatusPage, _),
+            PeerRequest::Lookup(crate::LookupService::Registry, _),
         ]
     );
 

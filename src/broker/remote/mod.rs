@@ -20,5 +20,5 @@ mod segments;
 
 pub(crate) use calls::Call;
 pub(crate) use codecs::{BUNDLED_MESSAGES_MAX, RaftFrameEncoder};
-pub(crate) use frame::{ForwardedRequest, Frame, PeerRequest, PeerResponse, SchemasAppend};
+pub(crate) use frame::{ConditionalAppend, ForwardedRequest, Frame, PeerRequest, PeerResponse};
 pub(crate) use segments::{SegmentRequest, SegmentResponse};

@@ -11,7 +11,7 @@ use corelog_tier::{LowDiskRequest, OwnerCheck};
 use super::shard::Shard;
 use crate::api::items::{ListOffsetItem, MarkerItem, TrimItem};
 use crate::api::{Acks, PartitionSize, ProducedBatch, ReplicaInspection};
-use crate::remote::SchemasAppend;
+use crate::remote::ConditionalAppend;
 use crate::remote::SegmentRequest;
 use crate::repair::{force, scrub};
 use crate::replica::{Appender, BatchAppend, ReplicaEvent, ReplicaReader, low_disk};
@@ -38,8 +38,8 @@ impl Shard {
             ShardRequest::Mirror(request) => {
                 return self.append_mirrored(reply_to, request, effects);
             }
-            ShardRequest::AppendSchemas(append, wait) => {
-                return self.append_schemas(reply_to, *append, wait, effects);
+            ShardRequest::AppendIfUnchanged(append, wait) => {
+                return self.append_if_unchanged(reply_to, *append, wait, effects);
             }
             ShardRequest::Fetch(request) => return self.handle_fetch(reply_to, request, effects),
             ShardRequest::ListOffsets(items) => {
@@ -204,12 +204,12 @@ impl Shard {
         }
     }
 
-    /// Appends a batch of the schema registry, if its conditions hold. A recovered log may end at
-    /// the same offset with other records, so the offset alone is not enough.
-    fn append_schemas(
+    /// Appends a batch if the log is as its writer has read it. A recovered log may end at the
+    /// same offset with other records, so the offset alone is not enough.
+    fn append_if_unchanged(
         &mut self,
         reply_to: ReplyTo,
-        request: SchemasAppend,
+        request: ConditionalAppend,
         wait: std::ops::Range<corelog_base::Monotonic>,
         effects: &mut Effects,
     ) {
@@ -217,13 +217,17 @@ impl Shard {
         self.waiting.produces.set_wait(request_id, wait);
         let item = RequestItemId::new(request_id, 0);
 
-        if self.image().schema_id_guard().generation != request.generation {
+        // Without the replica or its topic, the append itself reports the error.
+        let image = self.image();
+        let replica = self.replicas.get(&request.group);
+        let topic = replica.and_then(|replica| image.topic(replica.assignment.key.topic));
+        if topic.is_some_and(|topic| image.log_generation(topic) != request.generation) {
             return self.waiting.complete_batch(item, Err(Error::SequenceGap), effects);
         }
 
         let append = BatchAppend {
             appender: Appender::Produce(item),
-            origin: AppendOrigin::Registry,
+            origin: AppendOrigin::Conditional,
             header: request.header,
             batch: request.batch,
             needs_min_isr: true,

@@ -33,7 +33,7 @@ use crate::api::{
     TransactionVerification,
 };
 use crate::remote::{
-    ForwardedRequest, PeerResponse, SchemasAppend, SegmentRequest, SegmentResponse,
+    ConditionalAppend, ForwardedRequest, PeerResponse, SegmentRequest, SegmentResponse,
 };
 use crate::status::cluster::{IsrUpdates, NodeReachability};
 use crate::status::report::HealthReport;
@@ -145,8 +145,8 @@ pub(crate) struct MetadataDelta {
 
 /// A request to the shard of one core.
 pub(crate) enum ShardRequest {
-    /// Appends a batch of the schema registry, whose sender waits for this time.
-    AppendSchemas(Box<SchemasAppend>, std::ops::Range<Monotonic>),
+    /// Appends a batch if the log is unchanged. Its sender waits for this time.
+    AppendIfUnchanged(Box<ConditionalAppend>, std::ops::Range<Monotonic>),
     Produce(ShardProduceRequest),
     Fetch(ShardFetchRequest),
     ListOffsets(Vec<ListOffsetItem>),
@@ -226,8 +226,8 @@ impl ShardRequest {
                     query,
                 }])
             }
-            ForwardedRequest::AppendSchemas(append) => {
-                ShardRequest::AppendSchemas(Box::new(append), now..now + FORWARDED_WAIT_MAX)
+            ForwardedRequest::AppendIfUnchanged(append) => {
+                ShardRequest::AppendIfUnchanged(Box::new(append), now..now + FORWARDED_WAIT_MAX)
             }
             ForwardedRequest::Append(group, header, batch) => {
                 ShardRequest::Produce(ShardProduceRequest {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use corelog_client::{Acl, AclOperation, AclPattern, AclPermission, AclResource};
+use corelog_schema::topic_of;
 
 use crate::output::error::CommandError;
 use crate::values::names::split_names;
@@ -38,12 +39,16 @@ pub(crate) struct AclScopeArgs {
     #[arg(long)]
     admin: bool,
     /// Individual Kafka operations, such as describe or alter-configs. They apply to --topic,
-    /// --group, --transactional-id and --cluster.
+    /// --subject, --group, --transactional-id and --cluster.
     #[arg(long, value_name = "OPERATION", value_delimiter = ',', value_parser = parse_operation, conflicts_with_all = ["read", "write", "manage", "monitor", "admin"])]
     operation: Vec<AclOperation>,
     /// With --operation: these topics.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', value_parser = parse_topic_pattern, requires = "operation")]
     topic: Vec<NamePattern>,
+    /// With --operation: the topic whose ACLs apply to this subject of the schema registry. The
+    /// name is taken as it is, and may have any characters.
+    #[arg(long, value_name = "SUBJECT", value_parser = parse_subject, requires = "operation")]
+    subject: Vec<NamePattern>,
     /// With --operation: the cluster.
     #[arg(long, requires = "operation")]
     cluster: bool,
@@ -75,17 +80,26 @@ fn parse_name_pattern(text: &str) -> Result<NamePattern, String> {
     }
 }
 
-/// Parses a topic name or pattern. Rejects characters that no topic name can have, because such an
-/// ACL would silently match nothing.
+/// Parses a topic name or pattern. Rejects characters that neither a topic nor a usual subject has,
+/// because such an ACL would silently match nothing. Subjects have paths and contexts.
 fn parse_topic_pattern(text: &str) -> Result<NamePattern, String> {
-    let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*".contains(c);
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-*/:".contains(c);
     if text.trim().chars().all(is_legal) {
         parse_name_pattern(text.trim())
     } else {
         Err(
-            "a topic name consists of ASCII letters, digits, '.', '_' and '-'; a pattern ends with '*'"
+            "a topic name consists of ASCII letters, digits, '.', '_' and '-'; a pattern ends with '*'. \
+             A subject of the schema registry with other characters needs --operation and --subject"
                 .to_owned(),
         )
+    }
+}
+
+/// Returns the name of the topic whose ACLs apply to a subject.
+fn parse_subject(text: &str) -> Result<NamePattern, String> {
+    match topic_of(text.trim_start_matches(":.:")) {
+        "" | "*" => Err("name one subject, or use --topic '*' for all".to_owned()),
+        topic => Ok(literal_pattern(topic)),
     }
 }
 
@@ -152,6 +166,7 @@ impl AclScopeArgs {
         add(Topic, &self.write, &[Write]);
         add(Topic, &self.manage, &[Create, Delete, Alter, AlterConfigs]);
         add(Topic, &self.topic, &self.operation);
+        add(Topic, &self.subject, &self.operation);
         add(Group, &self.group.concat(), &operations_or(Read));
         add(TransactionalId, &self.transactional_id.concat(), &operations_or(Write));
 
@@ -173,7 +188,7 @@ impl AclScopeArgs {
                  --monitor or --admin",
             )),
             (true, false) => Err(CommandError::usage(
-                "--operation needs --topic, --group, --transactional-id or --cluster",
+                "--operation needs --topic, --subject, --group, --transactional-id or --cluster",
             )),
         }
     }

@@ -13,12 +13,13 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use corelog_client::ConsumedRecord;
-use corelog_schema::{DecodeLimits, RecordCodec, SchemaKey, split_record};
+use corelog_record::{KeyOrValue, SchemaKey, split_record};
+use corelog_schema::{DecodeLimits, RecordCodec};
 
 use crate::output::error::CommandError;
 use crate::output::print::print_stderr;
 use crate::output::terminal::escape_output;
-use crate::record_format::decoded::{DecodedField, DecodedFields, KeyOrValue};
+use crate::record_format::decoded::{DecodedField, DecodedFields};
 use crate::registry::client::{INVALID_SCHEMA, RegistryClient};
 
 /// The bounds on one key or value. Its depth stays below the 128 levels that JSON parsers read.

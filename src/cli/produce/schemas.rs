@@ -3,13 +3,14 @@
 use bytes::Bytes;
 use clap::Args;
 use corelog_client::{NewRecord, Security};
+use corelog_record::KeyOrValue;
 use corelog_schema::RecordCodec;
 use serde_json::Value;
 
 use crate::connection::credentials::ClusterRoute;
 use crate::output::error::CommandError;
 use crate::output::terminal::escape_line;
-use crate::record_format::decoded::{KeyOrValue, MessageNames};
+use crate::record_format::decoded::MessageNames;
 use crate::record_format::template::RecordField;
 use crate::registry::client::malformed_response;
 use crate::registry::route::RegistryArgs;

@@ -3,33 +3,7 @@
 use std::borrow::Cow;
 
 use corelog_client::ConsumedRecord;
-
-/// One of the two parts of a record that can have a schema.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum KeyOrValue {
-    Key,
-    Value,
-}
-
-impl KeyOrValue {
-    pub(crate) const BOTH: [Self; 2] = [Self::Key, Self::Value];
-
-    /// Returns the word that stands for this part in subjects, flags and JSON.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::Value => "value",
-        }
-    }
-
-    /// Returns the key of the header that can name this part's schema in place of a prefix.
-    pub(crate) fn schema_header(self) -> &'static str {
-        match self {
-            Self::Key => "__key_schema_id",
-            Self::Value => "__value_schema_id",
-        }
-    }
-}
+use corelog_record::KeyOrValue;
 
 /// A key or a value as JSON.
 pub(crate) struct DecodedField {

@@ -16,9 +16,10 @@ use std::io::{self, BufRead};
 use bytes::Bytes;
 use corelog_base::{PartitionIndex, TimestampMs};
 use corelog_client::ConsumedRecord;
+use corelog_record::KeyOrValue;
 use serde_json::{Deserializer, Map, Value, json};
 
-use super::decoded::{DecodedFields, KeyOrValue, MessageNames};
+use super::decoded::{DecodedFields, MessageNames};
 use super::input_limit::read_bounded;
 
 /// The example of copying a topic, in the help of `produce` and `consume`.

@@ -295,7 +295,7 @@ pub(crate) fn error_for_code(code: u64, message: &str) -> CommandError {
     let hint = match code {
         40301 => {
             "An administrator allows it with 'corelog acl allow USER --operation OPERATION' and \
-             --topic or --cluster. The subjects T-key and T-value belong to the topic T."
+             --subject or --cluster. The subjects T-key and T-value belong to the topic T."
         }
         NO_SUCH_SUBJECT => "'corelog schema list' shows the subjects.",
         40402 => "'corelog schema list SUBJECT' shows its versions.",

@@ -13,6 +13,8 @@
 //!
 //! `basic.auth.user.info` replaces that login, and goes only to the URLs in `schema.registry.url`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use corelog_auth::{DocumentUrl, HttpEndpoint};
 use corelog_client::{ClientOptions, Security, parse_address};
@@ -111,6 +113,17 @@ impl RegistryArgs {
         };
         Ok(urls.into_iter().map(with_login).collect())
     }
+}
+
+/// Returns the URLs, separated by commas, of registries at the usual port of these brokers. A node
+/// that is reached only on loopback serves plain HTTP even if it is secured.
+pub(crate) fn usual_urls(brokers: &[String], has_tls: bool) -> String {
+    let hosts = brokers.iter().filter_map(|address| Some(address.rsplit_once(':')?.0));
+    let urls = hosts.map(|host| {
+        let is_https = has_tls && !is_loopback(host.trim_matches(['[', ']']));
+        format!("{}://{host}:{REGISTRY_PORT}", if is_https { "https" } else { "http" })
+    });
+    Vec::from_iter(BTreeSet::from_iter(urls)).join(",")
 }
 
 /// Parses the entries of a list, and skips empty ones.

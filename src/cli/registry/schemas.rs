@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use corelog_schema::{Import, SchemaKey, SchemaSource, SchemaType};
+use corelog_record::SchemaKey;
+use corelog_schema::{Import, SchemaSource, SchemaType, context_of};
 use serde_json::{Value, json};
 
 use super::client::{
@@ -125,7 +126,7 @@ impl RegistryClient {
             SchemaKey::Id(id) => {
                 (format!("/schemas/ids/{id}{}", query.unwrap_or_default()), Some(id))
             }
-            SchemaKey::Guid(guid) => (format!("/schemas/guids/{}", format_guid(guid)), None),
+            SchemaKey::Guid(_) => (format!("/schemas/guids/{key}"), None),
         };
 
         let schema = StoredSchema::from_json(&self.get(&path).await?)?;
@@ -183,19 +184,8 @@ pub(crate) fn as_i32(number: &Value) -> Option<i32> {
 /// Returns a referenced subject with its context, such as `:.staging:`. A reference without one is
 /// in the context of `parent`, the subject that has the reference.
 pub(crate) fn qualify_subject(subject: &str, parent: &str) -> String {
-    match parent.strip_prefix(":.").and_then(|rest| rest.split_once(':')) {
-        Some((context, _)) if !subject.starts_with(":.") => format!(":.{context}:{subject}"),
-        _ => subject.to_owned(),
-    }
-}
-
-/// Formats a GUID as a UUID: hexadecimal, in groups of 4, 2, 2, 2 and 6 bytes.
-fn format_guid(guid: [u8; 16]) -> String {
-    let mut text = hex::encode(guid);
-    for position in [20, 16, 12, 8] {
-        text.insert(position, '-');
-    }
-    text
+    let context = if context_of(subject).is_empty() { context_of(parent) } else { "" };
+    format!("{context}{subject}")
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use corelog_schema::{GLOBAL_CONTEXT, context_of};
 use serde_json::{Map, Value, json};
 
 use super::flags::SchemaCommonArgs;
@@ -19,9 +20,6 @@ use crate::output::print::{print_json, print_stderr};
 use crate::output::terminal::{escape_line, pluralize};
 use crate::registry::client::{RegistryClient, RegistryError, encode_subject, malformed_response};
 use crate::registry::schemas::SubjectVersion;
-
-/// The scope whose settings apply to all contexts.
-const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 
 /// The arguments of `corelog schema export`.
 #[derive(Args)]
@@ -36,26 +34,30 @@ impl ExportArgs {
         let mut registry = self.common.client().await?;
         let subjects = list_subjects(&mut registry).await?;
 
-        let mut versions = Vec::new();
-        for subject in &subjects {
-            check_not_alias(&mut registry, subject).await?;
-            versions.extend(fetch_versions(&mut registry, subject).await?);
-        }
-
         let mut settings = Map::new();
-        let contexts = BTreeSet::from_iter(subjects.iter().filter_map(|name| context_of(name)));
+        let mut contexts = BTreeSet::from_iter(subjects.iter().map(|name| context_of(name)));
+        contexts.remove("");
         for scope in contexts.into_iter().chain(subjects.iter().map(String::as_str)) {
             let config = fetch_own_setting(&mut registry, "config", scope).await?;
+            if subjects.contains(scope) {
+                check_not_alias(scope, &config)?;
+            }
+
             let mode = fetch_own_setting(&mut registry, "mode", scope).await?;
             if !config.is_null() || !mode.is_null() {
                 settings.insert(scope.into(), json!({ "config": config, "mode": mode["mode"] }));
             }
         }
 
+        let mut versions = Vec::new();
+        for subject in &subjects {
+            versions.extend(fetch_versions(&mut registry, subject).await?);
+        }
+
         // Registries report the default level here even if nothing is set.
-        let shared = fetch_own_setting(&mut registry, "config", ALL_CONTEXTS).await?;
+        let shared = fetch_own_setting(&mut registry, "config", GLOBAL_CONTEXT).await?;
         if !shared.is_null() && shared != json!({ "compatibilityLevel": "BACKWARD" }) {
-            settings.insert(ALL_CONTEXTS.into(), json!({ "config": shared, "mode": null }));
+            settings.insert(GLOBAL_CONTEXT.into(), json!({ "config": shared, "mode": null }));
         }
 
         let config = registry.get("/config").await?;
@@ -81,12 +83,8 @@ pub(super) async fn fetch_own_setting(
     }
 }
 
-/// Fails if the requests for a subject's versions would reach another subject.
-pub(super) async fn check_not_alias(
-    registry: &mut RegistryClient,
-    subject: &str,
-) -> Result<(), CommandError> {
-    let config = fetch_own_setting(registry, "config", subject).await?;
+/// Fails if the requests for the versions of a subject with this config would reach another subject.
+pub(super) fn check_not_alias(subject: &str, config: &Value) -> Result<(), CommandError> {
     let Some(target) = config["alias"].as_str().filter(|target| !target.is_empty()) else {
         return Ok(());
     };
@@ -131,10 +129,4 @@ async fn fetch_versions(
         versions.push(version);
     }
     Ok(versions)
-}
-
-/// Returns the prefix of a subject's context, such as `:.staging:`, unless that is the default one.
-fn context_of(subject: &str) -> Option<&str> {
-    let (name, _) = subject.strip_prefix(":.")?.split_once(':')?;
-    subject.get(..name.len() + ":.:".len())
 }

@@ -105,7 +105,7 @@ impl<'a> RegistryExport<'a> {
 
     async fn import_into(&self, registry: &mut RegistryClient) -> Result<(), CommandError> {
         for subject in self.subjects() {
-            check_not_alias(registry, subject).await?;
+            check_not_alias(subject, &fetch_own_setting(registry, "config", subject).await?)?;
         }
 
         // The mode that each scope has at the end: the exported one, or else its present one.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use corelog_base::DecodedText;
-use corelog_schema::SchemaType;
+use corelog_schema::{NOT_COMPARABLE, SchemaType};
 use serde_json::{Value, json};
 
 use super::flags::{SchemaCommonArgs, parse_subject};
@@ -147,7 +147,15 @@ impl NewSchemaArgs {
         let mut reasons = Vec::new();
         if !verdict["is_compatible"].as_bool().ok_or_else(|| malformed_response("verdict"))? {
             // Only a check without `verbose` reports an invalid schema as an error.
-            registry.request("POST", path.trim_end_matches("?verbose=true"), Some(request)).await?;
+            match registry
+                .request("POST", path.trim_end_matches("?verbose=true"), Some(request))
+                .await
+            {
+                Err(error) if !error.failure.message.starts_with(NOT_COMPARABLE) => {
+                    return Err(error);
+                }
+                _ => {}
+            }
 
             let messages = verdict["messages"].as_array().into_iter().flatten();
             reasons.extend(messages.filter_map(Value::as_str).map(str::to_owned));
@@ -204,6 +212,9 @@ impl NewSchemaArgs {
 
     /// Adds the likely causes to the error for an invalid schema.
     fn explain(&self, RegistryError { code, mut failure }: RegistryError) -> CommandError {
+        if failure.message.starts_with(NOT_COMPARABLE) {
+            return CommandError::refused(failure.message);
+        }
         if let (Some(INVALID_SCHEMA), Ok(schema_type)) = (code, self.select_type()) {
             failure.hint = Some(format!(
                 "The file was read as {}; --type selects another type. Each schema that it uses \

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use clap::{Args, value_parser};
-use corelog_schema::SchemaKey;
+use corelog_record::SchemaKey;
 use serde_json::{Value, json};
 
 use super::flags::{SchemaCommonArgs, parse_subject};

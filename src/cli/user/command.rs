@@ -194,6 +194,7 @@ impl UserPasswordArgs {
         );
         let java = settings.to_java();
         let librdkafka = settings.to_librdkafka();
+        let serializers = settings.to_serializers();
 
         if self.common.is_json() {
             return print_json(&json!({
@@ -202,6 +203,7 @@ impl UserPasswordArgs {
                 "mechanisms": hashes.iter().map(|hash| mechanism_name(*hash)).collect::<Vec<_>>(),
                 "java": java,
                 "librdkafka": librdkafka,
+                "serializers": serializers,
             }));
         }
 
@@ -213,7 +215,8 @@ impl UserPasswordArgs {
         let password_lines = generated
             .map(|password| format!("Password: {password}\nIt is shown only this once.\n"));
         print(&format!(
-            "{headline}\n{}\n# For Java clients and Kafka's tools\n{java}\n# For librdkafka and kcat\n{librdkafka}",
+            "{headline}\n{}\n# For Java clients and Kafka's tools\n{java}\n# For librdkafka and kcat\n{librdkafka}\n\
+             # For Confluent's serializers, if these nodes run the schema registry on its usual port\n{serializers}",
             password_lines.unwrap_or_default()
         ))
     }

@@ -6,11 +6,15 @@ use std::path::PathBuf;
 use corelog_auth::{SaslMechanism, ScramHash, read_text_file};
 use corelog_client::{Broker, Client};
 
+use crate::registry::route::usual_urls;
+
 /// The client settings that are printed for a user. They reach the cluster as this command did: by
 /// the same listener, with the same trust store.
 pub(crate) struct UserClientSettings<'a> {
     /// The lines that are the same for Java and librdkafka.
     common_lines: String,
+    /// The URLs that the brokers' schema registries have at their usual port.
+    registry_urls: String,
     trust: TrustStoreFile,
     user: &'a str,
     password: &'a str,
@@ -53,7 +57,8 @@ impl<'a> UserClientSettings<'a> {
             },
         };
 
-        Self { common_lines: shared, trust, user, password }
+        let registry_urls = usual_urls(&brokers, tls.is_some());
+        Self { common_lines: shared, registry_urls, trust, user, password }
     }
 
     /// Formats the settings as a `client.properties` for Java clients.
@@ -61,17 +66,7 @@ impl<'a> UserClientSettings<'a> {
         // Escape twice: for a JAAS string, and then for the properties file.
         let quoted =
             |text: &str| escape_java_property(&text.replace('\\', "\\\\").replace('"', "\\\""));
-        let location = |path: &PathBuf| {
-            format!("ssl.truststore.location={}\n", escape_java_property(&path.to_string_lossy()))
-        };
-
-        let trust = match &self.trust {
-            TrustStoreFile::NotNeeded => String::new(),
-            TrustStoreFile::Pem(path) => location(path) + "ssl.truststore.type=PEM\n",
-            TrustStoreFile::JavaKeyStore(path) => {
-                location(path) + "# Add ssl.truststore.password, if the store has one.\n"
-            }
-        };
+        let trust = self.java_trust("");
 
         format!(
             "{}sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
@@ -80,6 +75,39 @@ impl<'a> UserClientSettings<'a> {
             quoted(self.user),
             quoted(self.password)
         )
+    }
+
+    /// Formats the settings for Confluent's Java serializers.
+    pub(crate) fn to_serializers(&self) -> String {
+        let login = escape_java_property(&format!("{}:{}", self.user, self.password));
+        format!(
+            "schema.registry.url={}\nbasic.auth.credentials.source=USER_INFO\n\
+             basic.auth.user.info={login}\n{}",
+            self.registry_urls,
+            self.java_trust("schema.registry.")
+        )
+    }
+
+    /// Returns Java's settings for the trust store, with `prefix` before each key.
+    fn java_trust(&self, prefix: &str) -> String {
+        let location = |path: &PathBuf| {
+            format!(
+                "{prefix}ssl.truststore.location={}\n",
+                escape_java_property(&path.to_string_lossy())
+            )
+        };
+        match &self.trust {
+            TrustStoreFile::NotNeeded => String::new(),
+            TrustStoreFile::Pem(path) => {
+                format!("{}{prefix}ssl.truststore.type=PEM\n", location(path))
+            }
+            TrustStoreFile::JavaKeyStore(path) => {
+                format!(
+                    "{}# Add {prefix}ssl.truststore.password, if the store has one.\n",
+                    location(path)
+                )
+            }
+        }
     }
 
     /// Formats the settings for librdkafka and kcat.
@@ -120,6 +148,7 @@ mod tests {
         let user = "DOM\\Jö \"x\"";
         let settings = UserClientSettings {
             common_lines: String::new(),
+            registry_urls: String::new(),
             trust: TrustStoreFile::NotNeeded,
             user,
             password: "p",

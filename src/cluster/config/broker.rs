@@ -97,6 +97,11 @@ pub(crate) const REMOTE_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per
 pub(crate) const REMOTE_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 /// The setting with which an operator names the highest schema id that may be in use.
 pub const REGISTRY_ID_FLOOR: &str = "registry.id.floor";
+/// The config that names the ACL operation with which a user may add a version to a subject.
+pub(crate) const REGISTRY_VERSION_ACL: &str = "registry.new.version.acl";
+/// The configs that are only set dynamically, for the whole cluster. The floor counts only at the
+/// moment when it is set, which a file doesn't have. The ACL must be the same on all nodes.
+pub(crate) const CLUSTER_ONLY_CONFIGS: [&str; 2] = [REGISTRY_ID_FLOOR, REGISTRY_VERSION_ACL];
 /// The accepted values of `replica.selector.class`.
 const REPLICA_SELECTORS: &[&str] =
     &["", "org.apache.kafka.common.replica.LeaderSelector", RACK_AWARE_SELECTOR];
@@ -342,6 +347,9 @@ static DEFINITIONS: &[ConfigDefinition] = &[
     dynamic(REGISTRY_ID_FLOOR, Int, Some("0"), Range(0, 2_000_000_000),
         "Setting it makes the schema registry give only higher ids, and lets it give new ids again \
          after a failover or a recovery. It can't be lowered."),
+    dynamic(REGISTRY_VERSION_ACL, String, Some("write"), OneOf(&["write", "alter"]),
+        "The operation on a subject's topic that a new version of a schema needs. With 'alter', \
+         producers only look their schemas up."),
     dynamic(REMOTE_COPY_RATE, Long, Some(LONG_MAX_TEXT), Range(1, LONG_MAX),
         "The bytes per second that this broker may upload to the bucket of tiered storage."),
     dynamic(REMOTE_FETCH_RATE, Long, Some(LONG_MAX_TEXT), Range(1, LONG_MAX),
@@ -400,7 +408,7 @@ impl ConfigDefinition {
         self.access != Informational
             && self.documentation != DOC_NO_EFFECT
             && self.name != CORDONED_LOG_DIRS
-            && self.name != REGISTRY_ID_FLOOR
+            && !CLUSTER_ONLY_CONFIGS.contains(&self.name)
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use corelog_base::{CollectTree, NodeId};
 
 use super::{
-    CORDONED_LOG_DIRS, ConfigAccess, ConfigLayers, REGISTRY_ID_FLOOR, broker_definition,
+    CLUSTER_ONLY_CONFIGS, CORDONED_LOG_DIRS, ConfigAccess, ConfigLayers, broker_definition,
     broker_definitions, is_cluster_wide, nearest_name,
 };
 use crate::{Error, ErrorKind, SUPPORTED_FEATURE_LEVELS};
@@ -81,8 +81,7 @@ impl StaticBrokerConfig {
             return refuse(format!("there is no broker configuration {name}{hint}"));
         };
 
-        // It counts only at the moment when it is set, which a file doesn't have.
-        if name == REGISTRY_ID_FLOOR {
+        if CLUSTER_ONLY_CONFIGS.contains(&name) {
             return refuse(format!(
                 "{name} is not read from a file: use `corelog cluster config set`"
             ));
@@ -140,7 +139,7 @@ mod tests {
         assert!(error.message.contains("at least 1"), "{error}");
         let error = local.set("log.dirs", "/tmp").unwrap_err();
         assert!(error.message.contains("cannot be set"), "{error}");
-        let error = local.set(REGISTRY_ID_FLOOR, "5000").unwrap_err();
+        let error = local.set(crate::REGISTRY_ID_FLOOR, "5000").unwrap_err();
         assert!(error.message.contains("cluster config set"), "{error}");
 
         local.set_informational("log.dirs", "/tmp");

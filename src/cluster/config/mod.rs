@@ -8,10 +8,12 @@ mod constraints;
 mod group;
 mod layers;
 mod local;
+pub(crate) mod schema_validation;
 mod share_start;
 mod topic;
 mod types;
 
+pub(crate) use broker::{CLUSTER_ONLY_CONFIGS, REGISTRY_VERSION_ACL};
 pub(crate) use broker::{
     CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, RANGE_ASSIGNOR_CLASS, REMOTE_COPY_RATE,
     REMOTE_FETCH_RATE, broker_definition,
@@ -26,6 +28,7 @@ pub(crate) use group::{find_group_definition, group_definition};
 pub use layers::ConfigSource;
 pub(crate) use layers::{ConfigLayers, Configs, PINNED_BY_TIERING};
 pub use local::StaticBrokerConfig;
+pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use share_start::ShareOffsetReset;
 pub use topic::topic_definitions;
 pub(crate) use topic::{

@@ -1,5 +1,8 @@
 //! The table of topic configs: all those of Kafka 4, and corelog's additions.
 
+use super::schema_validation::{
+    BY_TOPIC, KEY_STRATEGY, KEY_VALIDATION, STRATEGIES, VALUE_STRATEGY, VALUE_VALIDATION,
+};
 use super::types::{INT_MAX, LONG_MAX, LONG_MAX_TEXT, find_definition};
 use super::{ConfigAccess, ConfigDefinition, ConfigType, ConfigValidator};
 use ConfigType::{Boolean, Double, Int, List, Long, String};
@@ -64,6 +67,16 @@ static DEFINITIONS: &[ConfigDefinition] = &[
     row("compression.zstd.level", Int, "3", Range(-131_072, 22),
         &[("compression.zstd.level", 1)],
         "The level of zstd where the broker compresses. Accepted; the broker uses its own level."),
+    row(KEY_VALIDATION, Boolean, "false", Any, &[],
+        "Whether a record is refused if its key names no schema of the key's subject. A node must \
+         run the schema registry."),
+    row(KEY_STRATEGY, String, BY_TOPIC, OneOf(STRATEGIES), &[],
+        "How the subject of a key is named, where keys are validated."),
+    row(VALUE_VALIDATION, Boolean, "false", Any, &[],
+        "Whether a record is refused if its value names no schema of the value's subject. A node \
+         must run the schema registry."),
+    row(VALUE_STRATEGY, String, BY_TOPIC, OneOf(STRATEGIES), &[],
+        "How the subject of a value is named, where values are validated."),
     row(BALANCE_ENABLE, Boolean, "true", OneOf(&["true", "false"]), &[],
         "Whether the cluster moves replicas by itself, to spread them over racks, disks and nodes. \
          Naming nodes for a partition also stops these moves, until this is set to true."),
@@ -221,7 +234,7 @@ mod tests {
 
     #[test]
     fn all_of_kafka_4_and_ours() {
-        assert_eq!(DEFINITIONS.len(), 39);
+        assert_eq!(DEFINITIONS.len(), 43);
         assert!(find_topic_definition("retention.ms").is_some());
         assert!(find_topic_definition("retention").is_none());
     }

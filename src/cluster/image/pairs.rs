@@ -46,7 +46,7 @@ impl TopicImage {
     }
 
     /// Returns whether the topic's target role is to mirror a topic of another cluster.
-    pub(crate) fn is_mirror(&self) -> bool {
+    pub fn is_mirror(&self) -> bool {
         self.mirror().is_some_and(|target| target.role == MirrorRole::Mirror)
     }
 

@@ -18,10 +18,14 @@
 use corelog_base::{NodeId, Offset, TimestampMs, TopicId};
 
 use super::{MetadataImage, TopicImage};
+use crate::config::REGISTRY_VERSION_ACL;
+use crate::config::schema_validation::{
+    KEY_STRATEGY, KEY_VALIDATION, VALUE_STRATEGY, VALUE_VALIDATION,
+};
 use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
-use crate::record::{ConfigScope, MetadataRecord};
+use crate::record::{ConfigScope, LEVEL_OF_FULL_REGISTRY, MetadataRecord};
 use crate::topic_names::SCHEMAS_TOPIC;
-use crate::{Error, ErrorKind};
+use crate::{AclOperation, Error, ErrorKind};
 
 /// The key of the [`SchemaIdGuard`].
 const GUARD_KEY: &str = "registry.ids";
@@ -142,6 +146,20 @@ impl MetadataImage {
             .unwrap_or(SchemaIdGuard { needs_floor: true, ..SchemaIdGuard::default() })
     }
 
+    /// Returns a counter of the events that may have given the offsets of `topic` other records,
+    /// such as a recovery. They are counted only for `_schemas`.
+    pub fn log_generation(&self, topic: &TopicImage) -> u32 {
+        if topic.name == SCHEMAS_TOPIC { self.schema_id_guard().generation } else { 0 }
+    }
+
+    /// Returns the operation on a subject's topic that a new version of the subject needs.
+    pub fn new_version_operation(&self) -> AclOperation {
+        match self.broker_defaults().get(REGISTRY_VERSION_ACL).map(String::as_str) {
+            Some("alter") => AclOperation::Alter,
+            _ => AclOperation::Write,
+        }
+    }
+
     /// Returns the request that stores `guard`, on condition that this image has the current one.
     pub fn schema_id_guard_request(&self, guard: SchemaIdGuard) -> PolicyRequest {
         let expected = self.security_entries().get(GUARD_KEY).map(<[u8]>::to_vec);
@@ -204,7 +222,25 @@ impl MetadataImage {
         Ok(())
     }
 
-    pub(crate) fn has_registry(&self) -> bool {
+    /// Checks that the cluster can enforce a config that depends on the registry. All other configs
+    /// pass.
+    pub(crate) fn check_registry_config(&self, name: &str, value: &str) -> Result<(), Error> {
+        let is_validation = [KEY_VALIDATION, VALUE_VALIDATION].contains(&name);
+        let is_new =
+            is_validation || [KEY_STRATEGY, VALUE_STRATEGY, REGISTRY_VERSION_ACL].contains(&name);
+
+        let remedy = if is_new && self.feature_level() < LEVEL_OF_FULL_REGISTRY {
+            "the upgrade from version 0.6 is finalized: run `corelog cluster upgrade finalize`"
+        } else if is_validation && value == "true" && !self.has_registry() {
+            "a node runs the schema registry: set registry.listen. If another registry has written _schemas, register a schema at this one first"
+        } else {
+            return Ok(());
+        };
+        Err(Error::new(ErrorKind::InvalidConfig, format!("{name} can be set once {remedy}")))
+    }
+
+    /// Returns whether any node has reported that it runs the registry.
+    pub fn has_registry(&self) -> bool {
         self.nodes().any(|node| self.runs_registry(node.id))
     }
 

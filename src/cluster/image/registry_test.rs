@@ -188,3 +188,21 @@ fn skips_leave_ids_for_new_schemas() {
     assert_eq!(guard.id_after(skip(i32::MAX - 1, 1)), Some(i32::MAX));
     assert_eq!(guard.id_after(skip(i32::MAX, 1)), None);
 }
+
+#[test]
+fn settings_that_the_previous_release_would_not_enforce_wait_for_the_upgrade() {
+    let topic = ConfigResource::Topic(SCHEMAS_TOPIC.into());
+    for (resource, change) in [
+        (&topic, set(VALUE_VALIDATION, "true")),
+        (&topic, set(KEY_VALIDATION, "false")),
+        (&ConfigResource::Brokers, set(REGISTRY_VERSION_ACL, "alter")),
+    ] {
+        let (mut image, changes) = (cluster_with_registry(), [change]);
+        assert!(plan_configs(&image, resource, &changes, false).is_ok());
+
+        let level = LEVEL_OF_FULL_REGISTRY - 1;
+        let _ = image.apply(&MetadataRecord::Feature { name: crate::LEVEL_FEATURE.into(), level });
+        let refusal = plan_configs(&image, resource, &changes, false).unwrap_err();
+        assert!(refusal.to_string().contains("finalize"), "{refusal}");
+    }
+}

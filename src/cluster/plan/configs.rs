@@ -9,9 +9,10 @@ use super::pairs::{check_mirror_compaction, record_chosen_settings};
 use super::pins::plan_unpin;
 use super::tier_configs::prepare_changed_tiering;
 use crate::config::{
-    BALANCE_ENABLE, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition, ConfigLayers, ConfigType,
-    Contradiction, DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR, broker_definition, find_group_definition,
-    find_topic_definition, group_definitions, nearest_name,
+    BALANCE_ENABLE, CLUSTER_ONLY_CONFIGS, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition,
+    ConfigLayers, ConfigType, Contradiction, DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR,
+    broker_definition, find_group_definition, find_topic_definition, group_definitions,
+    nearest_name,
 };
 use crate::record::{ConfigScope, ConfigsChanged, MetadataRecord};
 use crate::{Durability, Error, ErrorKind, MetadataImage, broker_definitions, topic_definitions};
@@ -212,6 +213,9 @@ pub(super) fn plan_config_records(
     check_contradictions(contradictions, &changes)?;
     for (name, value) in &changes {
         check_value_in_context(&target.scope, name, value.as_deref().unwrap_or(""))?;
+        if let Some(value) = value {
+            image.check_registry_config(name, value)?;
+        }
     }
 
     let changed = MetadataRecord::ConfigsChanged(ConfigsChanged { scope: target.scope, changes });
@@ -247,7 +251,7 @@ fn check_value_in_context(scope: &ConfigScope, name: &str, value: &str) -> Resul
         DEAD_LETTER_TOPIC if value.starts_with("__") => {
             (ErrorKind::InvalidConfig, "must not start with __")
         }
-        REGISTRY_ID_FLOOR if *scope != ConfigScope::AllBrokers => {
+        _ if CLUSTER_ONLY_CONFIGS.contains(&name) && *scope != ConfigScope::AllBrokers => {
             (ErrorKind::InvalidRequest, "is set for the whole cluster: name no broker")
         }
         CORDONED_LOG_DIRS if *scope == ConfigScope::AllBrokers => {

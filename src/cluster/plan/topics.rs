@@ -160,6 +160,7 @@ pub fn plan_create_topic(
     let mut configs = std::collections::BTreeMap::new();
     for (name, value) in &spec.configs {
         let (definition, value) = parse_topic_config(name, value.as_deref())?;
+        image.check_registry_config(definition.name, &value)?;
         if configs.insert(definition.name.to_string(), value).is_some() {
             let message = format!("configuration {name} is given twice");
             return Err(Error::new(ErrorKind::InvalidRequest, message));

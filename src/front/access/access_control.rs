@@ -131,10 +131,8 @@ impl AccessControl {
     ) -> bool {
         let decision = self.authorize(image, client, action);
         if self.is_enforced() {
-            self.audit_decision(action, decision, || AuditLine {
-                listener: Some("http".into()),
-                api: Some(route.into()),
-                ..client.audit_line(now, AuditEvent::Access)
+            self.audit_decision(action, decision, || {
+                client.http_audit_line(now, AuditEvent::Access, route)
             });
         }
 
@@ -224,6 +222,20 @@ impl ClientIdentity {
             principal: Some(audit_text(self.principal.as_str())),
             address: Some(self.address),
             ..AuditLine::new(time, event)
+        }
+    }
+
+    /// Creates an audit line for this client's request to an HTTP route.
+    pub(crate) fn http_audit_line(
+        &self,
+        time: TimestampMs,
+        event: AuditEvent,
+        route: &str,
+    ) -> AuditLine {
+        AuditLine {
+            listener: Some("http".into()),
+            api: Some(route.into()),
+            ..self.audit_line(time, event)
         }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) enum AuditVerdict {
 /// The outcome of an audited metadata change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum AuditOutcome {
+pub enum AuditOutcome {
     /// The change was applied.
     Done,
     /// The request timed out, or its client disconnected. The change may have been applied.

@@ -22,8 +22,6 @@ mod summarizer;
 mod audit_test;
 
 pub(crate) use backlog::EnqueueOutcome;
-pub use line::AuditedLogin;
-pub(crate) use line::{
-    AuditEvent, AuditLine, AuditOutcome, AuditVerdict, audit_text, truncate_text,
-};
+pub(crate) use line::{AuditEvent, AuditLine, AuditVerdict, audit_text, truncate_text};
+pub use line::{AuditOutcome, AuditedLogin};
 pub use queue::{AuditLog, AuditReceiver};

@@ -12,7 +12,7 @@ use super::service::{Reply, Started, Task};
 use super::session::ClientSession;
 
 /// The requests of one connection that have started and are not submitted yet, because they or
-/// earlier requests wait for checks on other cores.
+/// earlier requests wait for checks on other cores, or for a schema registry.
 ///
 /// Only the oldest one is polled, so none overtakes another. They count as running requests of the
 /// connection, whose limits bound their number and their memory.

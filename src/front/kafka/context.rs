@@ -15,7 +15,7 @@ use super::share_sessions::ShareSessionCache;
 use super::status_source::StatusSource;
 use crate::access::AccessControl;
 use crate::connection::{CheckLender, RequestMeter};
-use crate::operation::LivenessProbe;
+use crate::operation::{LivenessProbe, SchemaVerifier};
 use crate::quota::QuotaLedger;
 
 /// The state that all connections of one Kafka listener share on one core.
@@ -34,6 +34,8 @@ pub struct KafkaContext {
     pub(super) liveness_probe: LivenessProbe,
     /// Lends the checks of large compressed batches to other cores.
     pub(super) lender: CheckLender,
+    /// Checks the schemas of batches for topics that validate them.
+    pub(super) schemas: SchemaVerifier,
     /// Counts this core's requests and errors for metrics.
     pub(super) meter: RequestMeter,
     /// The value of `socket.request.max.bytes`. It also limits the size of a decompressed batch.

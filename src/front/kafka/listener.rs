@@ -20,7 +20,7 @@ use crate::connection::{
     PrefixMode, ServiceSnapshot,
 };
 use crate::login::{AuthenticatingService, ListenerLogins};
-use crate::operation::LivenessProbe;
+use crate::operation::{LivenessProbe, SchemaVerifier};
 
 /// The size of the length prefix before each frame.
 pub(super) const LENGTH_PREFIX_BYTES: usize = 4;
@@ -114,6 +114,7 @@ pub fn open(
 
         let context = Rc::new(KafkaContext {
             access: options.access.clone(),
+            schemas: SchemaVerifier::new(&broker),
             broker,
             apis,
             status,

@@ -12,6 +12,8 @@ use corelog_base::{ProducerEpoch, ProducerId, TopicId, crc32c};
 use corelog_record::BatchProducer;
 use corelog_wire::kafka::ErrorCode;
 
+use crate::operation::is_later_sequence;
+
 /// The maximum number of batches in flight behind a refused one. A later gap has another cause.
 const LATER_BATCHES_MAX: u8 = 4;
 
@@ -121,13 +123,6 @@ impl RefusedBatches {
         }
         self.newer.insert(key, refused);
     }
-}
-
-/// Whether `sequence` is later than `earlier`. Sequences wrap to 0 after `i32::MAX`, so "later"
-/// means ahead by less than half of their range.
-fn is_later_sequence(sequence: i32, earlier: i32) -> bool {
-    let distance = sequence.wrapping_sub(earlier) & i32::MAX;
-    (1..=i32::MAX / 2).contains(&distance)
 }
 
 #[cfg(test)]

@@ -16,19 +16,23 @@ use corelog_rt::on_crypto_thread;
 use tokio::time::Instant;
 
 use super::users::UsersSnapshot;
+use crate::NamedLocks;
 use crate::audit::{self, AuditLog};
 
 /// How long a failed login counts against the limits on attempts. So an address gets 8 wrong
 /// guesses per second.
 const FAILED_ATTEMPT_WINDOW: Duration = Duration::from_secs(1);
-/// The most pending or recently failed login attempts of one address.
-pub(super) const ATTEMPTS_PER_ADDRESS_MAX: usize = 8;
-/// The most pending or recently failed login attempts of all addresses together.
+/// The most recently failed login attempts of one address.
+const ATTEMPTS_PER_ADDRESS_MAX: usize = 8;
+/// The most recently failed login attempts of all addresses together.
 const ATTEMPTS_MAX: usize = 128;
 /// How long a verified header is cached, since a polling page sends the same one each time.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 /// The most verified headers in the cache.
 const CACHED_HEADERS_MAX: usize = 256;
+/// How long a refused header is refused again without a check, unless the users change. Such a
+/// repetition guesses nothing, so a client with a stale password doesn't lock out its address.
+const REFUSAL_TTL: Duration = Duration::from_secs(5);
 
 /// Resolves an `Authorization` header to a principal. Passwords and signatures are verified
 /// on a crypto thread.
@@ -37,6 +41,8 @@ pub struct HttpAuthenticator {
     /// Whether Basic authentication is accepted.
     accepts_passwords: bool,
     audit: OnceLock<AuditLog>,
+    /// Gives each address one place in the queue of `verify_lock`, so that none delays the others.
+    address_locks: NamedLocks,
     /// Allows one verification at a time, so that concurrent requests with the same header share
     /// its result.
     verify_lock: tokio::sync::Mutex<()>,
@@ -48,7 +54,7 @@ pub struct HttpAuthenticator {
 pub enum HttpAuthError {
     /// The credentials are missing or wrong: status 401, with [`HttpAuthenticator::CHALLENGE`].
     Unauthorized,
-    /// Too many login attempts are pending or have just failed: status 429.
+    /// Too many login attempts have just failed: status 429.
     TooManyAttempts,
     /// The users or the key set are not known yet: status 503.
     Unavailable,
@@ -61,8 +67,10 @@ struct HttpAuthState {
     users: Option<Arc<UsersSnapshot>>,
     /// The identity and verification time of each cached header, by the header's digest.
     verified: BTreeMap<Vec<u8>, (AuthenticatedUser, Instant)>,
-    /// The address and start time of each pending or recently failed attempt. A successful one is
-    /// removed.
+    /// The reason and the time of each recent refusal, by the header's digest. The limits on attempts
+    /// bound their number.
+    refused: BTreeMap<Vec<u8>, (Error, Instant)>,
+    /// The address and start time of the running attempt, and of each that has recently failed.
     attempts: Vec<(IpAddr, Instant)>,
 }
 
@@ -78,6 +86,7 @@ impl HttpAuthenticator {
                 .iter()
                 .any(|mechanism| *mechanism != SaslMechanism::OAuthBearer),
             audit: OnceLock::new(),
+            address_locks: NamedLocks::default(),
             verify_lock: tokio::sync::Mutex::new(()),
             state: Mutex::default(),
         }
@@ -92,7 +101,10 @@ impl HttpAuthenticator {
     /// Replaces the users with those in `image`. A core calls this whenever they have changed.
     pub fn set_users(&self, image: &MetadataImage) {
         let users = Arc::new(UsersSnapshot::from_image(image));
-        self.with_state(|state| state.users = Some(users));
+        self.with_state(|state| {
+            state.users = Some(users);
+            state.refused.clear();
+        });
     }
 
     /// Returns the principal for a request's `Authorization` header, from the cache if
@@ -107,82 +119,113 @@ impl HttpAuthenticator {
     ) -> Result<Principal, HttpAuthError> {
         let header = header.ok_or(HttpAuthError::Unauthorized)?;
         let digest = AuthorizationHeader::digest(header);
-        let cached = || self.with_state(|state| state.cached_principal(&digest, &self.verifiers));
-        if let Some(principal) = cached() {
-            return Ok(principal);
+        let recall = || self.recall(peer, header, &digest);
+        if let Some(outcome) = recall() {
+            return outcome;
+        }
+
+        let address = peer.ip().to_canonical();
+        let address_lock = self.address_locks.get(&address.to_string());
+        let _turn = (address_lock.lock().await, self.verify_lock.lock().await);
+        // Another request may have verified the same header while this one waited.
+        if let Some(outcome) = recall() {
+            return outcome;
         }
 
         let users =
             self.with_state(|state| state.users.clone()).ok_or(HttpAuthError::Unavailable)?;
-        let attempt = (peer.ip().to_canonical(), Instant::now());
+        // The attempt counts until it has succeeded, also if its client disconnects.
+        let attempt = (address, Instant::now());
         self.with_state(|state| state.admit_attempt(attempt))?;
 
-        let _guard = self.verify_lock.lock().await;
-        // Another request may have verified the same header while this one waited for the lock.
-        let principal = match cached() {
-            Some(principal) => principal,
-            None => {
-                let identity =
-                    self.verify(peer, header, &users).await.map_err(|error| match error.kind {
-                        ErrorKind::Unavailable => HttpAuthError::Unavailable,
-                        _ => HttpAuthError::Unauthorized,
-                    })?;
-                self.with_state(|state| state.cache_identity(digest, identity))
+        let result = self.verify(header, &users).await;
+        self.record_login(peer, header, result.as_ref());
+        self.with_state(|state| match result {
+            Ok(identity) => {
+                state.attempts.retain(|other| *other != attempt);
+                Ok(state.cache_identity(digest, identity))
             }
-        };
-
-        // A failure has returned above, so that its attempt still counts.
-        self.with_state(|state| state.attempts.retain(|other| *other != attempt));
-        Ok(principal)
+            Err(error) if error.kind == ErrorKind::Unavailable => Err(HttpAuthError::Unavailable),
+            Err(error) => {
+                state.cache_refusal(digest, error, &users);
+                Err(HttpAuthError::Unauthorized)
+            }
+        })
     }
 
-    /// Verifies a header's password or token, and writes the result to the audit log.
-    async fn verify(
+    /// Returns the outcome for a header that was recently verified or refused.
+    fn recall(
         &self,
         peer: SocketAddr,
         header: &[u8],
+        digest: &[u8],
+    ) -> Option<Result<Principal, HttpAuthError>> {
+        if let Some(principal) =
+            self.with_state(|state| state.cached_principal(digest, &self.verifiers))
+        {
+            return Some(Ok(principal));
+        }
+
+        let (error, refused_at) = self.with_state(|state| state.refused.get(digest).cloned())?;
+        if refused_at.elapsed() >= REFUSAL_TTL {
+            return None;
+        }
+        self.record_login(peer, header, Err(&error));
+        Some(Err(HttpAuthError::Unauthorized))
+    }
+
+    /// Verifies a header's password or token.
+    async fn verify(
+        &self,
+        header: &[u8],
         users: &UsersSnapshot,
     ) -> Result<AuthenticatedUser, Error> {
-        let (mechanism, claimed, check) = match AuthorizationHeader::parse(header) {
-            Ok(AuthorizationHeader::Basic { user, password }) => {
-                let check = if self.accepts_passwords {
-                    CredentialCheck::for_password(&user, password, users, &self.verifiers)
-                } else {
-                    Err(Error::new(ErrorKind::Refused, "this listener accepts no passwords"))
-                };
-                (SaslMechanism::Plain.name(), Some(Principal::user(&user)), check)
+        let check = match AuthorizationHeader::parse(header)? {
+            AuthorizationHeader::Basic { .. } if !self.accepts_passwords => {
+                return Err(Error::new(ErrorKind::Refused, "this listener accepts no passwords"));
             }
-            Ok(AuthorizationHeader::Bearer(token)) => (
-                SaslMechanism::OAuthBearer.name(),
-                None,
-                CredentialCheck::for_token(token, &self.verifiers),
-            ),
-            Err(error) => ("none", None, Err(error)),
+            AuthorizationHeader::Basic { user, password } => {
+                CredentialCheck::for_password(&user, password, users, &self.verifiers)?
+            }
+            AuthorizationHeader::Bearer(token) => {
+                CredentialCheck::for_token(token, &self.verifiers)?
+            }
         };
 
         let now = corelog_tls::now();
-        let result = on_crypto_thread(move || check?.run(now)).await;
-        let result = result.unwrap_or_else(|_| {
+        let result = on_crypto_thread(move || check.run(now)).await;
+        result.unwrap_or_else(|_| {
             Err(Error::new(ErrorKind::Unavailable, "too many logins at a time"))
-        });
+        })
+    }
 
-        let refusal = result.as_ref().err().map(Error::to_string);
+    /// Writes the result of a login to the audit log, and counts a failure.
+    fn record_login(
+        &self,
+        peer: SocketAddr,
+        header: &[u8],
+        result: Result<&AuthenticatedUser, &Error>,
+    ) {
+        let (mechanism, claimed) = match AuthorizationHeader::parse(header) {
+            Ok(AuthorizationHeader::Basic { user, .. }) => {
+                (SaslMechanism::Plain.name(), Some(Principal::user(&user)))
+            }
+            Ok(AuthorizationHeader::Bearer(_)) => (SaslMechanism::OAuthBearer.name(), None),
+            Err(_) => ("none", None),
+        };
+
+        let refusal = result.err().map(Error::to_string);
         if refusal.is_some() {
             LOGINS_FAILED.add(mechanism, 1.0);
         }
         self.audit.get_or_init(AuditLog::default).record_login(audit::AuditedLogin {
-            time: now,
+            time: corelog_tls::now(),
             address: peer,
             listener: "http",
             mechanism,
-            principal: match &result {
-                Ok(identity) => Some(&identity.principal),
-                Err(_) => claimed.as_ref(),
-            },
+            principal: result.map_or(claimed.as_ref(), |identity| Some(&identity.principal)),
             refusal: refusal.as_deref(),
         });
-
-        result
     }
 
     /// Calls `access` with the locked state.
@@ -226,6 +269,19 @@ impl HttpAuthState {
         let principal = identity.principal.clone();
         self.verified.insert(digest, (identity, Instant::now()));
         principal
+    }
+
+    /// Caches the refusal of a header, unless the users have changed since it was `checked_against`.
+    fn cache_refusal(
+        &mut self,
+        digest: Vec<u8>,
+        error: Error,
+        checked_against: &Arc<UsersSnapshot>,
+    ) {
+        self.refused.retain(|_, (_, refused_at)| refused_at.elapsed() < REFUSAL_TTL);
+        if self.users.as_ref().is_some_and(|users| Arc::ptr_eq(users, checked_against)) {
+            self.refused.insert(digest, (error, Instant::now()));
+        }
     }
 
     /// Counts a login attempt, or refuses it if its address or all addresses together have reached

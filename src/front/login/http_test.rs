@@ -11,7 +11,6 @@ use corelog_cluster::{
     PolicyRequest, StaticBrokerConfig, UserChange, plan_policy,
 };
 
-use super::http::ATTEMPTS_PER_ADDRESS_MAX;
 use super::{HttpAuthError, HttpAuthenticator, derive_stored_credentials};
 
 /// The header for `alice:secret`.
@@ -102,13 +101,41 @@ async fn guesses_of_one_address_are_limited_and_hold_up_no_other() {
     let [image, _] = images();
     logins.set_users(&image);
 
-    // All attempts are counted before the first verification ends.
     let mut guesses = tokio::task::JoinSet::new();
-    for _ in 0..=ATTEMPTS_PER_ADDRESS_MAX {
+    for number in 0..200 {
         let logins = Arc::clone(&logins);
-        guesses.spawn(async move { log_in(&logins, 1, INVALID_HEADER).await });
+        // Each number gives `alice:` another password of three bytes.
+        guesses
+            .spawn(async move { log_in(&logins, 1, &format!("Basic YWxpY2U6M{number:03}")).await });
     }
 
     assert!(guesses.join_all().await.contains(&Err(HttpAuthError::TooManyAttempts)));
     assert_eq!(log_in(&logins, 2, VALID_HEADER).await, Ok("alice".into()));
+}
+
+#[tokio::test]
+async fn neither_many_logins_at_once_nor_a_stale_password_lock_an_address_out() {
+    let logins = Arc::new(new_authenticator());
+    let [before, after] = images();
+    logins.set_users(&before);
+
+    let mut requests = tokio::task::JoinSet::new();
+    for header in [INVALID_HEADER; 50].into_iter().chain([VALID_HEADER; 50]) {
+        let logins = Arc::clone(&logins);
+        requests.spawn(async move { (header, log_in(&logins, 1, header).await) });
+    }
+    for (header, outcome) in requests.join_all().await {
+        let expected = if header == VALID_HEADER {
+            Ok("alice".into())
+        } else {
+            Err(HttpAuthError::Unauthorized)
+        };
+        assert_eq!(outcome, expected);
+    }
+
+    // A refused password works as soon as it is set.
+    let new_header = "Basic YWxpY2U6bmV3";
+    assert_eq!(log_in(&logins, 1, new_header).await, Err(HttpAuthError::Unauthorized));
+    logins.set_users(&after);
+    assert_eq!(log_in(&logins, 1, new_header).await, Ok("alice".into()));
 }

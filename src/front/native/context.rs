@@ -8,7 +8,7 @@ use corelog_wire::native::Outbound;
 use super::route_cache::RouteCache;
 use crate::access::AccessControl;
 use crate::connection::{ApiId, CheckLender, RequestMeter};
-use crate::operation::LivenessProbe;
+use crate::operation::{LivenessProbe, SchemaVerifier};
 use crate::quota::QuotaLedger;
 
 /// The advertised address of this node's native listener, which has one port per core.
@@ -34,6 +34,8 @@ pub(super) struct NativeContext {
     pub(super) broker: Broker,
     /// Lends the checks of large compressed batches to other cores.
     pub(super) lender: CheckLender,
+    /// Checks the schemas of batches for topics that validate them.
+    pub(super) schemas: SchemaVerifier,
     pub(super) meter: RequestMeter,
     /// The address that is advertised to clients.
     pub(super) address: NativeAddress,

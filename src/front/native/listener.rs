@@ -20,7 +20,7 @@ use crate::connection::{
     PrefixMode, ServiceSnapshot,
 };
 use crate::login::{AuthenticatingService, ListenerLogins};
-use crate::operation::LivenessProbe;
+use crate::operation::{LivenessProbe, SchemaVerifier};
 
 /// The framing of the native protocol: a fixed header holds the lengths of the rest of the frame.
 pub(super) const FRAMING: Framing = Framing {
@@ -82,6 +82,7 @@ pub fn open(
         let context = Rc::new(NativeContext {
             access: options.access.clone(),
             route_cache: RouteCache::default(),
+            schemas: SchemaVerifier::new(&broker),
             broker,
             lender: budget.lender(),
             meter: budget.meter.clone(),

@@ -10,8 +10,12 @@ use corelog_wire::kafka::ErrorCode;
 use smallvec::SmallVec;
 
 use super::ApiError;
-use super::batch::{BatchRejection, BatchValidator, ValidatedBatch};
+use super::batch::{BatchRejection, BatchSchemas, BatchValidator, ValidatedBatch};
 use crate::connection::{CheckLender, ClientSession, LentCheck};
+
+/// The most schemas in the batches of one request. They take 3 MiB, and a small compressed batch
+/// can name many.
+const REQUEST_SCHEMAS_MAX: usize = 1 << 16;
 
 /// A batch whose bytes are still in the request's body. It is validated, unless its check is lent.
 pub(super) struct AcceptedBatch {
@@ -23,6 +27,8 @@ pub(super) struct AcceptedBatch {
     recompressed: Option<BytesMut>,
     /// Whether the coordinator has confirmed that the partition is in the batch's transaction.
     pub(super) verified: TransactionVerification,
+    /// The schemas that a registry must confirm. `None` if the topic validates no schemas.
+    pub(super) schemas: Option<BatchSchemas>,
 }
 
 /// The target partition of a batch, and the batch's byte range in the request's body.
@@ -40,6 +46,8 @@ pub(crate) struct AcceptedBatches {
     recompression_credits: Vec<Credit>,
     /// The checks that run on other cores, each with the index of its batch.
     lent_checks: Vec<(usize, LentValidation)>,
+    /// The number of schemas in the batches that were validated on this core.
+    schema_count: usize,
 }
 
 /// The validation of one batch on another core.
@@ -58,6 +66,11 @@ impl AcceptedBatches {
         record_memory: &Credits,
     ) -> Result<usize, BatchRejection> {
         let validated = validator.validate(location.partition, bytes)?;
+        self.schema_count += validated.schemas.as_ref().map_or(0, |schemas| schemas.len());
+        if validated.schemas.is_some() && self.schema_count > REQUEST_SCHEMAS_MAX {
+            let message = "the request names too many schemas, so this batch must be sent again";
+            return Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message).into());
+        }
         if let Some(batch) = &validated.recompressed {
             let Some(credit) = try_reserve_from_core_pool(record_memory, batch.len() as u64) else {
                 // The error is retriable: other requests release their memory once their batches
@@ -72,7 +85,7 @@ impl AcceptedBatches {
     }
 
     /// Adds a batch like [`Self::accept`], but lends its check to another core if that pays.
-    /// [`Self::finish_lent_checks`] then reports whether the batch is valid.
+    /// [`Self::finish_checks`] then reports whether the batch is valid.
     pub(crate) fn accept_or_lend(
         &mut self,
         validator: &BatchValidator,
@@ -92,8 +105,12 @@ impl AcceptedBatches {
             return self.accept(validator, location, bytes, &session.pools().responses.memory);
         };
 
-        let unverified =
-            ValidatedBatch { key: validator.key(partition), header, recompressed: None };
+        let unverified = ValidatedBatch {
+            key: validator.key(partition),
+            header,
+            recompressed: None,
+            schemas: None,
+        };
         let index = self.push(unverified, location);
         self.lent_checks.push((index, check));
         Ok(index)
@@ -107,18 +124,18 @@ impl AcceptedBatches {
             body_range: location.body_range,
             recompressed: batch.recompressed,
             verified: TransactionVerification::Unverified,
+            schemas: batch.schemas,
         });
         self.accepted.len() - 1
     }
 
     /// Returns whether any batch is being checked on another core.
-    pub(crate) fn has_lent_checks(&self) -> bool {
+    pub(super) fn has_lent_checks(&self) -> bool {
         !self.lent_checks.is_empty()
     }
 
-    /// Waits for the checks on other cores, and removes the refused batches. Returns for each
-    /// previous index the batch's new index or its rejection.
-    pub(crate) async fn finish_lent_checks(
+    /// Waits for the checks on other cores. Returns the index or the rejection of each batch.
+    pub(super) async fn await_lent_checks(
         &mut self,
         session: &ClientSession,
     ) -> Vec<Result<usize, BatchRejection>> {
@@ -126,12 +143,13 @@ impl AcceptedBatches {
         for (index, check) in std::mem::take(&mut self.lent_checks) {
             let outcome = check.outcome(session).await;
             match outcome.unwrap_or_else(|| Err(ErrorCode::REQUEST_TIMED_OUT.into())) {
-                Ok(validated) => self.accepted[index].header = validated.header,
+                Ok(validated) => {
+                    let batch = &mut self.accepted[index];
+                    (batch.header, batch.schemas) = (validated.header, validated.schemas);
+                }
                 Err(rejection) => new_indexes[index] = Err(rejection),
             }
         }
-
-        self.remove_refused(&mut new_indexes);
         new_indexes
     }
 

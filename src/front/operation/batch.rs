@@ -1,21 +1,23 @@
 //! Validates a produced batch against the settings of its topic.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use corelog_base::{PartitionIndex, TimestampMs, TopicId};
 use corelog_broker::PartitionKey;
-use corelog_cluster::{Compression, TopicSettings, is_internal};
+use corelog_cluster::{Compression, SchemaValidation, TopicSettings, is_internal};
 use corelog_record::{
-    BatchHeader, Codec, ErrorKind, ValidationPolicy, recompress, record_errors,
-    validate_produced_batch,
+    BatchHeader, Codec, ErrorKind, KeyOrValue, NAMED_SCHEMAS_MAX, NamedSchemas, ValidationPolicy,
+    recompress, record_errors, validate_and_collect_schemas, validate_produced_batch,
 };
 use corelog_wire::kafka::ErrorCode;
 
 use super::ApiError;
 use super::authorizer::Authorizer;
 use super::error::batch_error_code;
+use super::schema_verifier::TopicSchema;
 use crate::connection::LENT_BATCH_BYTES_MIN;
 
 /// A topic as a request identifies it: by name or by id.
@@ -42,6 +44,21 @@ pub(crate) struct BatchRejection {
     pub(crate) error: ApiError,
     /// The index in the batch and the reason for each of the first invalid records.
     pub(crate) record_errors: Vec<(i32, &'static str)>,
+}
+
+impl BatchRejection {
+    /// Creates the rejection for invalid records, each with its index in the batch and a reason.
+    pub(super) fn of_records(
+        message: String,
+        records: impl Iterator<Item = (u32, &'static str)>,
+    ) -> Self {
+        let records =
+            records.filter_map(|(index, reason)| Some((i32::try_from(index).ok()?, reason)));
+        // A response names each record once, in ascending order.
+        let record_errors =
+            Vec::from_iter(BTreeMap::from_iter(records).into_iter().take(RECORD_ERRORS_MAX));
+        Self { error: ApiError::new(ErrorCode::INVALID_RECORD, message), record_errors }
+    }
 }
 
 impl From<ApiError> for BatchRejection {
@@ -78,7 +95,12 @@ pub(crate) struct ValidatedBatch {
     pub(crate) header: BatchHeader,
     /// The batch in the topic's codec, if the producer has used another one.
     pub(crate) recompressed: Option<BytesMut>,
+    /// The schemas that a registry must confirm. `None` if the topic validates no schemas.
+    pub(super) schemas: Option<BatchSchemas>,
 }
+
+/// The distinct schemas of a batch, each with the index of the first record that names it.
+pub(super) type BatchSchemas = Box<[(TopicSchema, u32)]>;
 
 /// Validates the batches that one request produces to one topic.
 #[derive(Clone)]
@@ -91,6 +113,7 @@ pub(crate) struct BatchValidator {
     policy: ValidationPolicy,
     /// The codec in which the topic stores batches. `None` keeps the producer's codec.
     topic_codec: Option<Codec>,
+    schema_validation: SchemaValidation,
 }
 
 impl BatchValidator {
@@ -171,6 +194,7 @@ impl BatchValidator {
                 decompressed_bytes_max: decompressed_bytes_max
                     .min(settings.decompressed_bytes_max as usize),
             },
+            schema_validation: settings.schema_validation,
             topic_codec: match settings.compression {
                 Compression::Producer => None,
                 Compression::Uncompressed => Some(Codec::None),
@@ -192,15 +216,21 @@ impl BatchValidator {
         check_single_batch(bytes)?;
         self.check_size(bytes)?;
 
-        let header = validate_produced_batch(bytes, &self.policy)
-            .map_err(|error| self.build_rejection(bytes, error))?;
+        let (header, schemas) = if self.schema_validation.is_on() {
+            let (header, schemas) = self.validate_with_schemas(bytes)?;
+            (header, Some(schemas))
+        } else {
+            let header = validate_produced_batch(bytes, &self.policy);
+            (header.map_err(|error| self.build_rejection(bytes, error))?, None)
+        };
         let codec = header.attributes.codec()?;
         if codec == Codec::Zstd && self.zstd == ZstdSupport::Refused {
             let message = "zstd needs Produce version 7 or later";
             return Err(ApiError::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, message).into());
         }
 
-        let mut validated = ValidatedBatch { key: self.key(partition), header, recompressed: None };
+        let mut validated =
+            ValidatedBatch { key: self.key(partition), header, recompressed: None, schemas };
         if let Some(topic_codec) = self.topic_codec
             && topic_codec != codec
         {
@@ -218,6 +248,34 @@ impl BatchValidator {
         Ok(validated)
     }
 
+    /// Checks a batch and its records, and returns its header with the schemas that they name.
+    fn validate_with_schemas(
+        &self,
+        bytes: &[u8],
+    ) -> Result<(BatchHeader, BatchSchemas), BatchRejection> {
+        let strategy_of = |part| match part {
+            KeyOrValue::Key => self.schema_validation.key,
+            KeyOrValue::Value => self.schema_validation.value,
+        };
+        let mut named = NamedSchemas::new(|part| strategy_of(part).is_some());
+        let header = validate_and_collect_schemas(bytes, &self.policy, &mut named)
+            .map_err(|error| self.build_rejection(bytes, error))?;
+        let Some(named) = named.finish() else {
+            let message =
+                format!("the records of a batch may name {NAMED_SCHEMAS_MAX} schemas at most");
+            return Err(ApiError::new(ErrorCode::INVALID_RECORD, message).into());
+        };
+
+        let mut schemas = Vec::with_capacity(named.len());
+        for ((part, schema), record) in named {
+            let Some((schema, strategy)) = schema.zip(strategy_of(part)) else {
+                return Err(missing_schema(part, record));
+            };
+            schemas.push((TopicSchema { topic: self.topic, part, strategy, schema }, record));
+        }
+        Ok((header, schemas.into()))
+    }
+
     /// Returns the key of one of the topic's partitions.
     pub(super) fn key(&self, partition: i32) -> PartitionKey {
         PartitionKey { topic: self.topic, partition: PartitionIndex(partition) }
@@ -227,7 +285,9 @@ impl BatchValidator {
     /// large, must be decompressed, and keeps its codec. A batch in a new codec may be a thousand
     /// times as large, and only this core can reserve that memory.
     pub(super) fn lendable_header(&self, bytes: &[u8]) -> Option<BatchHeader> {
-        let reads_records = self.policy.check_compressed_records || self.policy.keys_required;
+        let reads_records = self.policy.check_compressed_records
+            || self.policy.keys_required
+            || self.schema_validation.is_on();
         if !reads_records || !(LENT_BATCH_BYTES_MIN..=self.batch_bytes_max).contains(&bytes.len()) {
             return None;
         }
@@ -278,6 +338,20 @@ impl BatchValidator {
         let message = format!("the batch has {bytes} bytes, and max.message.bytes is {bytes_max}");
         Err(ApiError::new(ErrorCode::MESSAGE_TOO_LARGE, message).into())
     }
+}
+
+/// Returns the rejection for the record at this index, whose key or value names no schema.
+fn missing_schema(part: KeyOrValue, record: u32) -> BatchRejection {
+    let reason = match part {
+        KeyOrValue::Key => "the key names no schema",
+        KeyOrValue::Value => "the value names no schema",
+    };
+    let message = format!(
+        "{reason}, and the topic has confluent.{}.schema.validation=true: use a serializer of the \
+         schema registry",
+        part.name()
+    );
+    BatchRejection::of_records(message, [(record, reason)].into_iter())
 }
 
 /// Rejects bytes that hold no batch, several batches, an old message format or an unknown codec.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
-use corelog_base::PairChange;
+use corelog_base::{PairChange, TimestampMs};
 use corelog_broker::{AdminRequest, Error, Outcomes};
 use corelog_cluster::{
     ConfigChange, ConfigDefinition, ConfigOperation, ConfigResource, ConfigType,
@@ -14,6 +14,7 @@ use corelog_cluster::{
 
 use super::TimeSlice;
 use super::authorizer::Authorizer;
+use crate::access::{AccessControl, ClientIdentity};
 use crate::audit::{AuditEvent, AuditLine, AuditOutcome, audit_text, truncate_text};
 
 /// The length at which the description of a change is truncated.
@@ -109,25 +110,10 @@ impl<'a> PendingChangeLog<'a> {
     /// Writes one line with the client's identity to the node's log and to the audit log.
     fn write_line(&self, description: &str, outcome: AuditOutcome) {
         let authorizer = self.authorizer;
-        let change = truncate_text(description, CHANGE_BYTES_MAX);
-        let prefix = match outcome {
-            AuditOutcome::Done => "",
-            AuditOutcome::Unknown => "requested, but not confirmed: ",
-        };
-
-        tracing::info!(
-            principal = audit_text(authorizer.session.principal().as_str()),
-            address = %authorizer.session.peer(),
-            client_id = audit_text(&authorizer.origin.client_name(authorizer.session)),
-            "{prefix}{}",
-            escape_unprintable(&change)
-        );
-
-        authorizer.access.audit().record(|| AuditLine {
-            change: Some(change),
-            outcome: Some(outcome),
-            ..authorizer.audit_line(AuditEvent::Change)
-        });
+        let client_id = authorizer.origin.client_name(authorizer.session);
+        let line = || authorizer.audit_line(AuditEvent::Change);
+        let author = ChangeAuthor { client: &authorizer.session.identity(), client_id: &client_id };
+        author.log(authorizer.access, description, outcome, line);
     }
 }
 
@@ -137,6 +123,57 @@ impl Drop for PendingChangeLog<'_> {
             self.log_change(description, *outcome);
         }
     }
+}
+
+/// The client that has requested a change.
+struct ChangeAuthor<'a> {
+    client: &'a ClientIdentity,
+    /// The client's own name, or that of the HTTP service that it has called.
+    client_id: &'a str,
+}
+
+impl ChangeAuthor<'_> {
+    /// Writes one line to the node's log, and one that extends `base_line` to the audit log.
+    fn log(
+        &self,
+        access: &AccessControl,
+        description: &str,
+        outcome: AuditOutcome,
+        base_line: impl FnOnce() -> AuditLine,
+    ) {
+        let change = truncate_text(description, CHANGE_BYTES_MAX);
+        let prefix = match outcome {
+            AuditOutcome::Done => "",
+            AuditOutcome::Unknown => "requested, but not confirmed: ",
+        };
+
+        tracing::info!(
+            principal = audit_text(self.client.principal.as_str()),
+            address = %self.client.address,
+            client_id = audit_text(self.client_id),
+            "{prefix}{}",
+            escape_unprintable(&change)
+        );
+
+        access.audit().record(|| AuditLine {
+            change: Some(change),
+            outcome: Some(outcome),
+            ..base_line()
+        });
+    }
+}
+
+/// Logs a change that the client of an HTTP service has requested. `api` names the service.
+pub fn log_http_change(
+    access: &AccessControl,
+    client: &ClientIdentity,
+    api: &'static str,
+    description: &str,
+    outcome: AuditOutcome,
+    now: TimestampMs,
+) {
+    let line = || client.http_audit_line(now, AuditEvent::Change, api);
+    ChangeAuthor { client, client_id: api }.log(access, description, outcome, line);
 }
 
 /// Escapes unprintable characters, so that a client's text can neither start a log line nor control

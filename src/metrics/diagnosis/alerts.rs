@@ -306,6 +306,18 @@ and on (job, group) HINT",
     AlertSpec {
         hint: HintSource::None,
         tiles: &[],
+        name: "CorelogRegistryFailing",
+        expression: r#"sum by (job, node) (rate(corelog_registry_requests_total{status="500"}[WINDOW]))
+/ sum by (job, node) (rate(corelog_registry_requests_total[WINDOW])) > 0.05"#,
+        // Longer than the window, so that the retries during one election don't fire it.
+        pending_scrapes: 8,
+        severity: "warning",
+        summary: "The schema registry of node {{ $labels.node }} fails {{ $value | humanizePercentage }} of its requests.",
+        runbook_page: "registry.md#monitor-it",
+    },
+    AlertSpec {
+        hint: HintSource::None,
+        tiles: &[],
         name: "CorelogCertificateExpiring",
         expression: "corelog_certificate_expiry_timestamp_seconds - time() < 14 * 86400
 unless corelog_certificate_expiry_timestamp_seconds - time() > corelog_certificate_lifetime_seconds / 4",

@@ -300,6 +300,10 @@ metrics! {
         MetricSource::ProcessWide(&process_wide::CONNECTIONS_LIMITED);
     Counter "throttled_seconds_total" [quota] "Time for which clients were throttled by quotas"
         MetricSource::ProcessWide(&process_wide::THROTTLED_SECONDS);
+    Counter "registry_requests_total" [status] "Responses of the schema registry, by HTTP status. 500 means that the client must retry"
+        MetricSource::ProcessWide(&process_wide::REGISTRY_REQUESTS);
+    Counter "registry_request_seconds_total" [] "Time that the schema registry has taken for its responses"
+        MetricSource::ProcessWide(&process_wide::REGISTRY_REQUEST_SECONDS);
 }
 
 fn collect_request_counts(metrics: &IntervalMetrics, sink: &mut dyn SeriesSink) {

@@ -21,6 +21,7 @@ use crate::cluster::ClusterClient;
 use crate::difference::{ComparisonScope, SwitchDirection};
 use crate::rules::settings::{
     self as rules, MIRRORED_SETTINGS, REMOTE_STORAGE_ENABLE, SettingValues, SettingsAlignment,
+    VALIDATION_SETTINGS,
 };
 use crate::{Difference, DifferenceKind, Error, ErrorKind, Severity};
 
@@ -36,6 +37,8 @@ pub(crate) struct ObservedSettings {
     pub values: SettingValues,
     /// Whether the topic has tiered storage, which no mirror follows.
     pub is_tiered: bool,
+    /// The settings by which the topic validates schemas, which no mirror follows either.
+    pub schema_validation: SettingValues,
     /// The source's settings, as stored while the topic was a mirror. `None` if they are not
     /// stored, or were not read.
     pub source_settings: Option<SourceSettings>,
@@ -89,6 +92,7 @@ pub(crate) async fn differences(scope: &ComparisonScope<'_>) -> Result<Vec<Diffe
             differences.push(topic.difference(key, scope.direction, refusal.as_ref()));
         }
         differences.extend(topic.tiering_difference(scope.direction));
+        differences.extend(topic.validation_difference(scope.direction));
         for (key, kept) in &topic.safeguards {
             differences.push(safeguard_warning(&topic.name, key, kept));
         }
@@ -179,12 +183,17 @@ pub(crate) async fn read_settings(
 ) -> Result<PerTopic<ObservedSettings>, ClientError> {
     let to_settings = |values: SettingValues| ObservedSettings {
         is_tiered: rules::is_tiered(&values),
+        schema_validation: rules::schema_validation(&values),
         values: rules::normalize_settings(values),
         source_settings: None,
     };
 
     let responses = client
-        .topics_settings(names, &[MIRRORED_SETTINGS, &[REMOTE_STORAGE_ENABLE]].concat())
+        .topics_settings(
+            names,
+            &[MIRRORED_SETTINGS, &[REMOTE_STORAGE_ENABLE], VALIDATION_SETTINGS.as_flattened()]
+                .concat(),
+        )
         .await?
         .into_iter();
     Ok(responses.map(|(name, values)| (name, values.map(to_settings))).collect())
@@ -398,6 +407,35 @@ impl SettingsComparison {
         };
 
         let difference = Difference::new(DifferenceKind::Settings, severity, message);
+        Some(difference.with_topic(name).with_remedy(remedy))
+    }
+
+    /// Returns the warning for a topic whose clusters validate schemas differently.
+    fn validation_difference(&self, direction: SwitchDirection) -> Option<Difference> {
+        let (old, new) = (&self.old_primary.schema_validation, &self.new_primary.schema_validation);
+        if old == new {
+            return None;
+        }
+
+        let describe = |values: &SettingValues| {
+            if values.is_empty() {
+                return "no validation".to_owned();
+            }
+            Vec::from_iter(values.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
+        };
+        let (name, (old_side, new_side)) = (&self.name, direction.side_names());
+        let message = format!(
+            "topic '{name}' validates schemas differently: it has {} at the {old_side}, and {} at \
+             the {new_side}",
+            describe(old),
+            describe(new)
+        );
+        let remedy = format!(
+            "These settings are not mirrored. Set them at the {new_side}, once its registry has the \
+             topic's subjects."
+        );
+
+        let difference = Difference::new(DifferenceKind::Settings, Severity::Warning, message);
         Some(difference.with_topic(name).with_remedy(remedy))
     }
 

@@ -51,6 +51,13 @@ pub(crate) const MIRRORED_SETTINGS: &[&str] = &[
 pub(crate) const TIERING_SETTINGS: &[&str] =
     &[REMOTE_STORAGE_ENABLE, "local.retention.ms", "local.retention.bytes"];
 
+/// The settings by which a topic validates schemas, each with the setting of its naming strategy. No
+/// mirror follows them, because each cluster has its own registry.
+pub(crate) const VALIDATION_SETTINGS: [[&str; 2]; 2] = [
+    ["confluent.key.schema.validation", "confluent.key.subject.name.strategy"],
+    ["confluent.value.schema.validation", "confluent.value.subject.name.strategy"],
+];
+
 /// The values that version 0.3.0 may have left on a mirror: the empty policy after the source
 /// changed its own, and the defaults of the settings that it didn't follow.
 const LEFT_BY_0_3: [(&str, &str); 4] = [
@@ -195,6 +202,15 @@ pub(crate) fn initial_settings(source: SettingValues) -> SettingValues {
 /// Returns whether a topic with these settings has tiered storage.
 pub(crate) fn is_tiered(values: &SettingValues) -> bool {
     values.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Returns the validations that are on for a topic with these settings, and their strategies.
+pub(crate) fn schema_validation(values: &SettingValues) -> SettingValues {
+    let is_on = |[validation, _]: &[&str; 2]| {
+        values.get(*validation).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    };
+    let keys = VALIDATION_SETTINGS.into_iter().filter(is_on).flatten();
+    keys.filter_map(|key| Some((key.to_owned(), values.get(key)?.clone()))).collect()
 }
 
 /// Extracts the settings that determine how the topic's tombstones are removed.

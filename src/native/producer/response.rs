@@ -14,7 +14,8 @@ fn refusal_hint(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::MESSAGE_TOO_LARGE => "it exceeds the topic's max.message.bytes",
         ErrorCode::INVALID_RECORD => {
-            "one of its records is invalid, such as one without a key in a compacted topic"
+            "one of its records is invalid, such as one without a key in a compacted topic, \
+             or without a registered schema in a topic that validates schemas"
         }
         _ => "",
     }

@@ -57,7 +57,7 @@ pub(crate) struct NodePlan {
     /// The handler of cluster status requests. `None` where no housekeeping thread runs.
     pub(crate) status: Option<corelog_admin::StatusService>,
     /// The schema registry. `None` if it is off.
-    pub(crate) registry: Option<corelog_admin::registry::Registry>,
+    pub(crate) registry: Option<corelog_registry::Registry>,
     pub(crate) tls: TlsListeners,
     pub(crate) logins: LoginConfig,
     pub(crate) enforcement: AclEnforcement,

@@ -396,6 +396,10 @@ async fn finish_start(
         rt.spawn(async move { task_broker.end_incomplete_start().await });
     }
 
+    if let Some(registry) = &plan.registry {
+        registry.serve_lookups(broker);
+    }
+
     if rt.core() == CoreId(0) {
         plan.findings.spawn_forwarder(broker);
         plan.enforcement.apply_cluster_setting(broker)?;
@@ -422,7 +426,7 @@ async fn finish_start(
 
         match &plan.registry {
             Some(registry) => registry.attach(broker, &plan.listener_options.access),
-            None => corelog_admin::registry::report_registry_off(broker),
+            None => corelog_registry::report_registry_off(broker),
         }
     }
 

@@ -42,6 +42,11 @@ impl AvroSchema {
         print::print_schema(self, &[])
     }
 
+    /// Returns the full name of the outermost type, if that has a name.
+    pub(crate) fn full_name(&self) -> Option<&str> {
+        self.types[self.root.0].name.as_deref()
+    }
+
     pub(crate) fn reasons_against_reading(
         &self,
         writer: &Self,

@@ -67,6 +67,10 @@ impl JsonSchema {
         self.written_root.print(FractionStyle::BigDecimal)
     }
 
+    pub(crate) fn title(&self) -> Option<&str> {
+        self.root.get("title")?.as_str()
+    }
+
     pub(crate) fn reasons_against_reading(
         &self,
         writer: &Self,

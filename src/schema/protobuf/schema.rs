@@ -86,6 +86,17 @@ impl ProtobufSchema {
         self.is_descriptor.then(|| (self.print(PrintStyle::Reduced).source + "\0").into_bytes())
     }
 
+    /// Returns the full name of each message in the file, including the nested ones.
+    pub(crate) fn message_names(&self) -> Vec<String> {
+        let mut unvisited = Vec::from_iter(self.file.messages());
+        let mut names = Vec::new();
+        while let Some(message) = unvisited.pop() {
+            names.push(message.full_name().to_owned());
+            unvisited.extend(message.child_messages());
+        }
+        names
+    }
+
     pub(crate) fn reasons_against_reading(&self, writer: &Self) -> Vec<String> {
         find_incompatibilities(&self.records, &writer.records)
     }

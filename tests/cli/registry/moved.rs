@@ -47,6 +47,7 @@ fn a_subject_finds_its_id_in_another_context() {
     let lines = [
         version_line("stock", 1, record("Stock", &[])),
         version_line(":.eu:payments", 1, record("Payment", &[])),
+        version_line(":.eu:refunds", 5, record("Refund", &[])),
         version_line(":.eu:stock", 2, record("OtherStock", &[])),
         version_line("part", 4, record("Part", &["shelf"])),
         version_line(":.eu:part", 3, record("Part", &["cents"])),
@@ -73,8 +74,13 @@ fn a_subject_finds_its_id_in_another_context() {
         assert_eq!(schema["name"], name, "{subject}");
     }
     assert_eq!(client.get("/schemas/ids/1/subjects?subject=payments"), json!([":.eu:payments"]));
-    assert_eq!(client.get("/subjects/payments/versions/latest")["subject"], ":.eu:payments");
-    assert_eq!(client.ok("POST /subjects/payments", &record("Payment", &[]))["id"], 1);
+
+    // A producer would write the id 1, which a consumer without a subject resolves to `Stock`.
+    client.fails("GET /subjects/payments/versions/latest", &Value::Null, 40401);
+    let refusal = client.fails("POST /subjects/payments", &record("Payment", &[]), 40401);
+    assert!(refusal.contains("the id 1 names another schema"), "{refusal}");
+    assert_eq!(client.get("/subjects/refunds/versions/latest")["subject"], ":.eu:refunds");
+    assert_eq!(client.ok("POST /subjects/refunds", &record("Refund", &[]))["id"], 5);
     client.fails("POST /subjects/stock", &record("OtherStock", &[]), 40403);
 
     // Confluent finds only contexts that have a record.

@@ -90,3 +90,61 @@ fn a_subject_has_the_acls_of_its_topic() {
     let files = || node.files_containing("schema registry");
     until::poll_until("the audit log", Duration::from_secs(60), files, is_audited);
 }
+
+#[test]
+fn versions_can_be_reserved_and_any_subject_can_be_granted() {
+    let anonymous = RegistryClient::new();
+    let node = SecureNode::start(&["-s", &anonymous.setting()]);
+    let app = user(&node, &anonymous, "app", &["--write orders,shop/money.proto,:.eu:orders"]);
+    let ci = user(
+        &node,
+        &anonymous,
+        "ci",
+        &["--operation alter --subject orders-value --subject a,b*'c"],
+    );
+    for subject in ["orders-value", "shop%2Fmoney.proto", ":.eu:orders-key"] {
+        app.register(subject, &record("Order", &[]));
+    }
+
+    node.run_ok(&format!("cluster config set registry.new.version.acl=alter -b {}", node.address));
+    let status = || ci.send("POST /subjects/a,b*'c/versions", &record("Odd", &[])).0;
+    until::poll_until("the setting", Duration::from_secs(60), status, |status| *status == 200);
+
+    let changed = record("Order", &["a"]);
+    let refusal = app.fails("POST /subjects/orders-value/versions", &changed, 40301);
+    assert!(refusal.contains("Alter on the topic orders"), "{refusal}");
+    assert_eq!(ci.register("orders-value", &changed), app.register("orders-value", &changed));
+}
+
+#[test]
+fn the_audit_log_says_what_happened_to_which_version() {
+    let anonymous = RegistryClient::new();
+    let node = SecureNode::start(&["-s", &anonymous.setting()]);
+    let ops = user(&node, &anonymous, "ops", &["--admin"]);
+
+    let (id, _) = ops.register("s", &record("R", &[]));
+    ops.register("s", &record("R", &[]));
+    ops.fails("POST /subjects/s/versions", &record("Other", &[]), 409);
+    ops.ok("PUT /config/t", &json!({ "compatibility": "NONE" }));
+    ops.ok("DELETE /subjects/s/versions/1", NONE);
+    ops.ok("DELETE /subjects/s/versions/1?permanent=true", NONE);
+
+    let expected = [
+        format!("added version 1 of subject s, with the id {id}"),
+        r#"set the config of subject t to {"compatibilityLevel":"NONE"}"#.to_owned(),
+        format!("soft-deleted version 1 of subject s, with the id {id}"),
+        "permanently deleted version 1 of subject s".to_owned(),
+    ];
+    let changes = || {
+        let files = node.files_containing("schema registry");
+        let log = files.lines().find(|file| file.ends_with("audit.log")).map(fs::read_to_string);
+        let log = log.and_then(Result::ok).unwrap_or_default();
+        let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let done =
+            lines.filter(|line| line["principal"] == "User:ops" && line["outcome"] == "done");
+        Vec::from_iter(done.map(|line| line["change"].as_str().unwrap().to_owned()))
+    };
+    until::poll_until("the audit log", Duration::from_secs(60), changes, |changes| {
+        *changes == expected
+    });
+}

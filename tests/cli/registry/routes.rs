@@ -224,3 +224,20 @@ fn an_empty_contract_is_none_and_a_huge_one_is_refused() {
 
     client.fails("POST /subjects/c/versions", &with_metadata(json!(vec![0; 10_001])), 42209);
 }
+
+#[test]
+fn responses_are_counted_by_status() {
+    let (client, metrics) = (RegistryClient::new(), free_address());
+    let _node =
+        Broker::start_with(&["-s", &client.setting(), "-s", &format!("metrics.listen={metrics}")]);
+    client.register("s", &record("R", &[]));
+    for _ in 0..3 {
+        client.fails("POST /subjects/s/versions", &record("Other", &[]), 409);
+    }
+
+    super::super::metrics::scrape_until(&metrics, |text| {
+        let mut counts =
+            text.lines().filter(|line| line.starts_with("corelog_registry_requests_total"));
+        counts.any(|line| line.ends_with(r#"status="409"} 3"#))
+    });
+}

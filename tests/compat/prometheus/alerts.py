@@ -1,6 +1,6 @@
 """Each alert is quiet, then fires when its trouble is provoked, and names the culprit.
 
-Nine alerts, and one cause each of two more, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
+Ten alerts, and one cause each of two more, can't be provoked within seconds. `promtool test rules` has those, in rules_test.yml.
 """
 
 import argparse

@@ -172,3 +172,20 @@ tests:
             exp_annotations:
               summary: "Another cluster has used this cluster's prefix in the bucket, so expired objects are not deleted."
               runbook_url: docs/tiered-storage.md#the-owner-of-a-prefix
+
+  - name: a registry that fails, beside one that only refuses schemas
+    interval: 15s
+    input_series:
+      - { series: 'corelog_registry_requests_total{job="j",node="1",status="200"}', values: 0+30x40 }
+      - { series: 'corelog_registry_requests_total{job="j",node="1",status="500"}', values: 0x19 10+10x20 }
+      - { series: 'corelog_registry_requests_total{job="j",node="2",status="409"}', values: 0+30x40 }
+      - { series: 'corelog_registry_requests_total{job="j",node="2",status="500"}', values: 0x40 }
+    alert_rule_test:
+      - { eval_time: 6m, alertname: CorelogRegistryFailing }
+      - eval_time: 9m
+        alertname: CorelogRegistryFailing
+        exp_alerts:
+          - exp_labels: { job: j, node: "1", severity: warning }
+            exp_annotations:
+              summary: "The schema registry of node 1 fails 25% of its requests."
+              runbook_url: docs/registry.md#monitor-it

@@ -10,7 +10,7 @@ use super::v1::ErrorV1;
 use crate::Error;
 use crate::api::OffsetQuery;
 use crate::remote::frame::{
-    ForwardedRequest, FrameError, PeerRequest, PeerResponse, SchemasAppend,
+    ConditionalAppend, ForwardedRequest, FrameError, PeerRequest, PeerResponse,
 };
 
 // The special timestamps of an offset lookup, as in Kafka's ListOffsets.
@@ -44,9 +44,9 @@ pub(in crate::remote) enum ForwardedV1 {
 #[derive(Archive, Serialize, Deserialize)]
 pub(in crate::remote) struct RecordsV1(Result<Vec<u8>, ErrorV1>);
 
-/// The wire form of a [`SchemasAppend`].
+/// The wire form of a [`ConditionalAppend`].
 #[derive(Archive, Serialize, Deserialize)]
-pub(in crate::remote) struct SchemasAppendV1 {
+pub(in crate::remote) struct ConditionalAppendV1 {
     group: u64,
     generation: u32,
     batch: Vec<u8>,
@@ -75,7 +75,7 @@ impl From<&PeerRequest> for ForwardedV1 {
                     OffsetQuery::EarliestPendingUpload => EARLIEST_PENDING_UPLOAD_TIMESTAMP,
                 },
             },
-            ForwardedRequest::AppendSchemas(_) => wrong_codec(),
+            ForwardedRequest::AppendIfUnchanged(_) => wrong_codec(),
         }
     }
 }
@@ -128,9 +128,9 @@ impl TryFrom<RecordsV1> for PeerResponse {
     }
 }
 
-impl From<&PeerRequest> for SchemasAppendV1 {
+impl From<&PeerRequest> for ConditionalAppendV1 {
     fn from(request: &PeerRequest) -> Self {
-        let PeerRequest::Forwarded(ForwardedRequest::AppendSchemas(append)) = request else {
+        let PeerRequest::Forwarded(ForwardedRequest::AppendIfUnchanged(append)) = request else {
             wrong_codec()
         };
 
@@ -138,11 +138,11 @@ impl From<&PeerRequest> for SchemasAppendV1 {
     }
 }
 
-impl TryFrom<SchemasAppendV1> for PeerRequest {
+impl TryFrom<ConditionalAppendV1> for PeerRequest {
     type Error = FrameError;
 
-    fn try_from(append: SchemasAppendV1) -> Result<Self, FrameError> {
-        Ok(Self::Forwarded(ForwardedRequest::AppendSchemas(SchemasAppend {
+    fn try_from(append: ConditionalAppendV1) -> Result<Self, FrameError> {
+        Ok(Self::Forwarded(ForwardedRequest::AppendIfUnchanged(ConditionalAppend {
             group: GroupId(append.group),
             generation: append.generation,
             header: corelog_record::verify_batch(&append.batch).map_err(|_| FrameError)?,

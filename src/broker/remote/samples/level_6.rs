@@ -19,7 +19,8 @@ use crate::remote::{Frame, PeerRequest, PeerResponse};
 
 /// Returns the sample frames that feature level 6 added.
 pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
-    let lookup = PeerRequest::StatusLookup(Bytes::from_static(b"lookup"));
+    let lookup =
+        PeerRequest::Lookup(crate::LookupService::StatusPage, Bytes::from_static(b"lookup"));
     let clocks = ClockReport {
         steady: TimestampMs(1_700_000_000_123),
         wall: TimestampMs(1_800_000_000_456),

@@ -4,7 +4,7 @@ use corelog_base::{GroupId, LeaderEpoch, Offset, TimestampMs};
 use corelog_record::{BatchBuilder, Codec};
 
 use super::parts::{NamedSamples, request_frame};
-use crate::remote::{ForwardedRequest, Frame, PeerRequest, SchemasAppend};
+use crate::remote::{ConditionalAppend, ForwardedRequest, Frame, PeerRequest};
 
 /// Returns the sample frames that feature level 9 added.
 pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
@@ -14,7 +14,7 @@ pub(in crate::remote) fn frames() -> NamedSamples<Frame> {
     let batch = batch.finish();
 
     let header = corelog_record::verify_batch(&batch).unwrap();
-    let append = SchemasAppend { group: GroupId(1), generation: 2, header, batch };
-    let request = PeerRequest::Forwarded(ForwardedRequest::AppendSchemas(append));
+    let append = ConditionalAppend { group: GroupId(1), generation: 2, header, batch };
+    let request = PeerRequest::Forwarded(ForwardedRequest::AppendIfUnchanged(append));
     vec![("registry/append", request_frame(request))]
 }

@@ -71,9 +71,11 @@ pub(in super::super) async fn start(call: KafkaCall) -> Started<SubmittedAppend>
         return Started::Done(call.refuse(&malformed));
     }
 
-    if plan.batches.has_lent_checks() || call.session.has_deferred_requests() {
+    if call.session.has_deferred_requests() || plan.batches.has_open_checks(&call.context.schemas) {
+        let started_at = call.context.broker.runtime().now();
         return Started::Deferred(Box::pin(async move {
-            let new_indexes = plan.batches.finish_lent_checks(&call.session).await;
+            let new_indexes =
+                plan.batches.finish_checks(&call.session, &call.context.schemas, started_at).await;
             plan.renumber_batches(&new_indexes);
             submit(call, plan).await
         }));

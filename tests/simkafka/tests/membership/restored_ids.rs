@@ -304,7 +304,7 @@ impl Scenario {
                 broker.change_policy(request, TIMEOUT).await.remove(0)?;
             }
             let key = PartitionKey { topic, partition: PartitionIndex(0) };
-            broker.append_schemas(key, guard.generation, batch.finish()).await
+            broker.append_if_unchanged(key, guard.generation, batch.finish()).await
         }));
 
         if appended == Some(Some(Ok(()))) {

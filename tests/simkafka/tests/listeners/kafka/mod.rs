@@ -37,6 +37,7 @@ mod revocation;
 mod rights;
 mod rights_cases;
 mod rights_effects;
+mod schema_validation;
 mod shares;
 mod streams;
 mod tenants;
