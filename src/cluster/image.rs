@@ -9,6 +9,8 @@ mod dead_letters;
 mod describe;
 mod directory_copies;
 mod enforcement;
+mod machines;
+mod maintenance;
 mod members;
 mod offset_floors;
 mod pairs;
@@ -31,11 +33,13 @@ use self::configs::protect_internal_topic;
 pub use self::describe::{ConfigSynonym, DescribedConfig};
 pub use self::directory_copies::{CopyCause, DIRECTORY_COPY_FEATURE, DirectoryCopies};
 pub use self::enforcement::{ACL_SCOPE_FEATURE, AclScope, NodeAclMode};
+pub use self::machines::MachineKey;
+pub(crate) use self::machines::is_machine_key;
 use self::pairs::MirrorPairs;
 pub use self::registry::SchemaIdGuard;
 use crate::config::{ConfigLayers, Configs, StaticBrokerConfig};
 use crate::load::ClusterLoad;
-use crate::policy::SecurityPolicy;
+use crate::policy::{PolicyChange, SecurityPolicy};
 use crate::record::{
     AdmittedNode, LEVEL_FEATURE, MetadataRecord, NodeConfigFile, NodeRegistration, PartitionMove,
     PartitionRegistration, TopicCreated,
@@ -169,6 +173,8 @@ pub struct MetadataImage {
     partition_count: u64,
     /// The users, ACLs, quotas and security entries.
     policy: SecurityPolicy,
+    /// The name of each node's machine, derived from the security entries in `policy`.
+    machines: BTreeMap<NodeId, String>,
     pairs: Arc<MirrorPairs>,
     tier: Arc<TierMetadata>,
 }
@@ -211,6 +217,7 @@ impl MetadataImage {
             next_producer: 0,
             partition_count: 0,
             policy: SecurityPolicy::default(),
+            machines: BTreeMap::new(),
             pairs: Arc::default(),
             tier: Arc::default(),
         };
@@ -480,6 +487,9 @@ impl MetadataImage {
             }
             MetadataRecord::Policy(change) => {
                 self.policy.apply(change);
+                if matches!(change, PolicyChange::Entry(entry) if is_machine_key(&entry.key)) {
+                    self.update_machines();
+                }
                 MetadataChange::Nothing
             }
             MetadataRecord::Snapshot(snapshot) => {

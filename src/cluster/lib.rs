@@ -58,7 +58,8 @@ pub use group_settings::{GroupSettings, ShareSettings, StreamsSettings};
 pub use id::ClusterId;
 pub use image::{
     ACL_SCOPE_FEATURE, AclScope, ConfigSynonym, CopyCause, DIRECTORY_COPY_FEATURE, DescribedConfig,
-    DirectoryCopies, MetadataChange, MetadataImage, NodeAclMode, SchemaIdGuard, TopicImage,
+    DirectoryCopies, MachineKey, MetadataChange, MetadataImage, NodeAclMode, SchemaIdGuard,
+    TopicImage,
 };
 pub use load::core_of;
 pub use observed::{DiskUsage, ObservedState, ReplicaSize};
@@ -82,10 +83,10 @@ pub use policy::{
 };
 pub use record::{
     AdmittedNode, ConfigScope, ConfigsChanged, FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, LEVEL_FEATURE,
-    LEVEL_OF_DEFERRED_COMMITS, LEVEL_OF_FULL_REGISTRY, LEVEL_OF_RAFT_BUNDLES,
-    LEVEL_OF_SAFE_DEFAULTS, ListenerAddress, MetadataRecord, MetadataSnapshot, MoveReason,
-    NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState, OffsetFloor, PartitionMove,
-    PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
+    LEVEL_OF_DEFERRED_COMMITS, LEVEL_OF_FULL_REGISTRY, LEVEL_OF_MACHINES, LEVEL_OF_MAINTENANCE,
+    LEVEL_OF_RAFT_BUNDLES, LEVEL_OF_SAFE_DEFAULTS, ListenerAddress, MetadataRecord,
+    MetadataSnapshot, MoveReason, NodeConfigFile, NodeEndpoint, NodeRegistration, NodeState,
+    OffsetFloor, PartitionMove, PartitionRegistration, SUPPORTED_FEATURE_LEVELS, TopicCreated,
 };
 pub use settings::{
     BrokerSettings, CleanupPolicy, CompactionSettings, Compression, Durability, GroupLimits,

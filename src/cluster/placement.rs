@@ -208,8 +208,15 @@ impl<'a> PartitionPlacer<'a> {
     /// replicas. A node qualifies if it could replace a member of one such set without ranking
     /// worse.
     fn leader_candidates(&self, replication: usize) -> Vec<usize> {
-        let eligible: Vec<usize> =
+        let mut eligible: Vec<usize> =
             (0..self.candidates.len()).filter(|index| self.candidates[*index].may_lead).collect();
+        // A node in maintenance would have to lead a partition without other replicas.
+        let is_in_service =
+            |index: &usize| !self.image.is_in_maintenance(self.candidates[*index].node);
+        if replication == 1 && eligible.iter().any(is_in_service) {
+            eligible.retain(is_in_service);
+        }
+
         if eligible.iter().all(|index| self.candidates[*index].fill == DiskFill::Balanced) {
             return eligible;
         }
@@ -272,9 +279,30 @@ impl<'a> PartitionPlacer<'a> {
             };
 
             let others = (0..self.candidates.len()).filter(|index| !chosen.contains(index));
-            chosen.push(others.min_by_key(rank).expect("as many nodes as replicas"));
+            let best = others.clone().min_by_key(rank).expect("as many nodes as replicas");
+
+            // A machine that is only away is better than a second replica on another one, as long
+            // as the partition has a quorum without it.
+            let best_rank = self.rank(best, &other_replicas);
+            let is_better_later = |index: &usize| {
+                let later = self.rank(*index, &other_replicas).once_reachable();
+                later < best_rank
+                    && later.neighbours_on_machine() < best_rank.neighbours_on_machine()
+            };
+            let awaited = others.filter(|index| {
+                is_better_later(index) && self.may_await(*index, &other_replicas, replication)
+            });
+            chosen.push(awaited.min_by_key(rank).unwrap_or(best));
         }
         chosen
+    }
+
+    /// Returns whether a partition with replicas on `chosen` can spare one for the unreachable
+    /// candidate at `index`.
+    fn may_await(&self, index: usize, chosen: &[NodeId], replication: usize) -> bool {
+        let away_count =
+            1 + chosen.iter().filter(|node| !self.observed.is_reachable(**node)).count();
+        2 * away_count < replication && !self.observed.lost.contains(&self.candidates[index].node)
     }
 
     /// Adds a partition to the load of the `chosen` candidates, of which the first leads, and

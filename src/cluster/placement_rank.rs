@@ -4,14 +4,14 @@
 use corelog_base::NodeId;
 
 use crate::disk_space::DiskFill;
-use crate::record::NodeState;
+use crate::record::{LEVEL_OF_MACHINES, NodeState};
 use crate::{MetadataImage, ObservedState};
 
 /// The rank of a node as the location of an additional replica of a partition. Smaller is better.
 ///
 /// The fields are compared in the order of the planner's goals. The first three protect the quorum
-/// and follow the operator's requests. Then come racks, and then disk usage. The caller breaks ties
-/// by replica counts.
+/// and follow the operator's requests. Then come racks and machines, and then disk usage. The caller
+/// breaks ties by replica counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct PlacementRank {
     is_unreachable: bool,
@@ -19,9 +19,16 @@ pub(crate) struct PlacementRank {
     is_full: bool,
     /// Whether the node is draining or leaving.
     is_drained: bool,
-    /// The number of the partition's other replicas in the node's rack.
-    rack_mates: usize,
+    neighbours: Neighbours,
     fill: DiskFill,
+}
+
+/// The numbers of a partition's other replicas that can fail together with one on a given node.
+/// Fewer are better. A rack comes first, because it has several machines.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct Neighbours {
+    pub(crate) in_rack: usize,
+    pub(crate) on_machine: usize,
 }
 
 impl PlacementRank {
@@ -38,9 +45,19 @@ impl PlacementRank {
             is_unreachable: !observed.is_reachable(node),
             is_full: fill == DiskFill::Full,
             is_drained: image.is_drained(node),
-            rack_mates: image.rack_mates(node, other_replicas),
+            neighbours: image.neighbours(node, other_replicas),
             fill,
         }
+    }
+
+    /// Returns the rank that the node has once it is reachable again.
+    pub(crate) fn once_reachable(self) -> Self {
+        Self { is_unreachable: false, ..self }
+    }
+
+    /// Returns how many of the partition's other replicas are on the node's machine.
+    pub(crate) fn neighbours_on_machine(self) -> usize {
+        self.neighbours.on_machine
     }
 }
 
@@ -51,9 +68,25 @@ impl MetadataImage {
         node.is_some_and(|node| node.state != NodeState::Active)
     }
 
+    /// Counts the nodes of `others` that share a rack or a machine with `node`, excluding `node`
+    /// itself.
+    pub(crate) fn neighbours(&self, node: NodeId, others: &[NodeId]) -> Neighbours {
+        let on_machine = others.iter().filter(|other| self.share_machine(node, **other)).count();
+        Neighbours { in_rack: self.rack_mates(node, others), on_machine }
+    }
+
+    /// Returns the neighbours for whose sake an existing replica or vote moves. Machines count only
+    /// once all nodes report them.
+    pub(crate) fn neighbours_for_moves(&self, node: NodeId, others: &[NodeId]) -> Neighbours {
+        if self.feature_level() >= LEVEL_OF_MACHINES {
+            return self.neighbours(node, others);
+        }
+        Neighbours { in_rack: self.rack_mates(node, others), on_machine: 0 }
+    }
+
     /// Counts the nodes of `others` that share a rack with `node`, excluding `node` itself. A node
     /// without a rack shares it with none.
-    pub(crate) fn rack_mates(&self, node: NodeId, others: &[NodeId]) -> usize {
+    fn rack_mates(&self, node: NodeId, others: &[NodeId]) -> usize {
         let rack_of = |node: NodeId| self.node(node)?.rack.as_deref();
         let Some(rack) = rack_of(node) else {
             return 0;

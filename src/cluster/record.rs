@@ -122,6 +122,14 @@ pub const LEVEL_OF_RAFT_BUNDLES: u16 = 10;
 /// and know the GUIDs that version 0.6 lacks.
 pub const LEVEL_OF_FULL_REGISTRY: u16 = 10;
 
+/// The feature level from which all nodes report their machines, so that replicas can move apart.
+/// A controller of version 0.6 would move them together again.
+pub const LEVEL_OF_MACHINES: u16 = 10;
+
+/// The feature level from which a node can be in maintenance. Version 0.6 would return its
+/// leaderships.
+pub const LEVEL_OF_MAINTENANCE: u16 = 10;
+
 /// The oldest feature level at which this version serves: that of the previous release. The
 /// controller raises a cluster below it, so no code needs a gate on this level or a lower one.
 pub const FEATURE_LEVEL_MIN: u16 = 9;

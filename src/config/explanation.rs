@@ -95,7 +95,7 @@ fn default_value(key: &SettingKey, settings: &NodeSettings) -> Option<String> {
 
     match key.name {
         "cores" | "join" | "peers.listen" | "peers.advertise" | "rack" | CLUSTER_SECRET_KEY => None,
-        "security.token" | "security.token_file" | "security.names" => None,
+        "machine" | "security.token" | "security.token_file" | "security.names" => None,
         "security.dir" => settings.security_dir().map(|dir| dir.path().display().to_string()),
         "protocol" | "kafka.protocol" | "native.protocol" | "http.protocol" => {
             settings.common_protocol(key.name)

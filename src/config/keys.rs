@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// The longest name of a machine, which the cluster's metadata stores per node.
+const MACHINE_NAME_BYTES_MAX: usize = 255;
+
 /// A function that parses a value and stores it in the settings.
 type Setter = fn(&mut NodeSettings, &str) -> Result<(), String>;
 
@@ -114,6 +117,19 @@ pub const SETTING_KEYS: &[SettingKey] = &[
         s.rack = Some(v.to_owned());
         Ok(())
     }),
+    key(
+        "machine",
+        "name of this node's server; replicas go to different ones (by host name and machine id)",
+        |s, v| {
+            if !(1..=MACHINE_NAME_BYTES_MAX).contains(&v.len()) {
+                return Err(
+                    format!("a machine's name has 1 to {MACHINE_NAME_BYTES_MAX} bytes").into()
+                );
+            }
+            s.machine = Some(v.to_owned());
+            Ok(())
+        },
+    ),
     key(
         CLUSTER_SECRET_KEY,
         "shared secret of the cluster's nodes; the same on each, in a file or the environment (none)",

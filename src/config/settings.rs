@@ -63,6 +63,8 @@ pub struct NodeSettings {
     pub peers_advertise: Option<PeerName>,
     /// The node's rack. The replicas of a partition are placed in different racks.
     pub rack: Option<String>,
+    /// The name that the nodes of this server share. If it is not set, the host supplies one.
+    pub machine: Option<String>,
     /// The shared secret with which the nodes of the cluster authenticate each other.
     pub secret: Option<ClusterSecret>,
     pub security: SecuritySettings,
@@ -166,6 +168,7 @@ impl Default for NodeSettings {
             peers_listen: None,
             peers_advertise: None,
             rack: None,
+            machine: None,
             secret: None,
             security: SecuritySettings::default(),
             kafka_listen: Vec::new(),

@@ -95,6 +95,7 @@ fn every_key_flips_something() {
         ("http.listen", "127.0.0.1:2"),
         ("metrics.listen", "127.0.0.1:5"),
         ("registry.listen", "127.0.0.1:6"),
+        ("machine", "a"),
         ("log.journal_file_bytes", "1MiB"),
         ("log.journal_files_max", "9"),
         ("log.unsettled_bytes", "16MiB"),

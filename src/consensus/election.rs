@@ -230,12 +230,9 @@ impl GroupEngine {
     /// Returns how many voters are preferred to this one as leader, not counting those on the
     /// `excluded` node.
     fn preference_rank(&self, excluded: Option<NodeId>) -> u32 {
-        let preferred = self
-            .members
-            .peers
-            .iter()
-            .take_while(|peer| peer.member.id != self.raw_node.raft.id)
-            .filter(|peer| peer.is_voter && Some(peer.member.node) != excluded);
+        let preferred = self.members.preferred_to_local();
+        let preferred =
+            preferred.filter(|peer| peer.is_voter && Some(peer.member.node) != excluded);
         u32::try_from(preferred.count()).unwrap_or(u32::MAX)
     }
 
@@ -273,13 +270,9 @@ impl GroupEngine {
     /// would vote for itself. The less preferred one stops in time, because it receives the other's
     /// request before the other's grant.
     fn yield_to(&mut self, candidate: u64) {
+        let is_preferred =
+            self.members.preferred_to_local().any(|peer| peer.member.id == candidate);
         let raft = &mut self.raw_node.raft;
-        let is_preferred = self
-            .members
-            .peers
-            .iter()
-            .take_while(|peer| peer.member.id != raft.id)
-            .any(|peer| peer.member.id == candidate);
 
         if is_preferred && raft.state == StateRole::PreCandidate {
             raft.become_follower(raft.term, INVALID_ID);

@@ -1,6 +1,7 @@
 //! The state machine that routes inputs to the Raft groups of one core, and collects their outputs.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use corelog_base::{
     GroupId, GroupSlot, GroupTable, GroupTableKey, HardState, LogIndex, Monotonic, NodeId, Random,
@@ -26,6 +27,8 @@ pub struct Consensus {
     node: NodeId,
     limits: ConsensusLimits,
     commit_policy: CommitPolicy,
+    /// See [`Consensus::set_avoided_leaders`].
+    avoided_leaders: Arc<[NodeId]>,
     /// The seeded source of election timeouts, skipped terms and recovery ids.
     random: Random,
     /// The engine of each group that has a replica on this core.
@@ -51,6 +54,7 @@ impl Consensus {
             node,
             limits: ConsensusLimits::default(),
             commit_policy: CommitPolicy::default(),
+            avoided_leaders: Arc::default(),
             random: Random::new(seed),
             groups: GroupTable::default(),
             ticking: BTreeSet::new(),
@@ -69,6 +73,19 @@ impl Consensus {
     /// Sets when followers learn of commits, with effect from each group's next input.
     pub fn set_commit_policy(&mut self, policy: CommitPolicy) {
         self.commit_policy = policy;
+    }
+
+    /// Names the nodes that campaign last, and get a leadership only if no other replica is as fit.
+    /// They still vote, so no election takes longer.
+    pub fn set_avoided_leaders(&mut self, nodes: &[NodeId]) {
+        if *self.avoided_leaders == *nodes {
+            return;
+        }
+
+        self.avoided_leaders = nodes.into();
+        for engine in self.groups.values_mut() {
+            engine.members.avoided_leaders = Arc::clone(&self.avoided_leaders);
+        }
     }
 
     pub fn commit_policy(&self) -> CommitPolicy {
@@ -408,6 +425,7 @@ impl Consensus {
                 return;
             }
         };
+        engine.members.avoided_leaders = Arc::clone(&self.avoided_leaders);
         engine.finish_step(now, &mut self.random, out);
 
         if engine.needs_ticks() {

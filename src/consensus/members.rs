@@ -1,5 +1,6 @@
 //! The members of one group, and the state that its leader tracks for each.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{ColdSort, LogIndex, Monotonic, NodeId, RaftMember};
@@ -115,6 +116,8 @@ pub(crate) struct GroupMembers {
     pub(crate) is_disk_stuck: bool,
     /// Whether some records of the local replica are corrupt.
     pub(crate) is_corrupt: bool,
+    /// The nodes whose replicas come last as leaders, whatever the order of the voters is.
+    pub(crate) avoided_leaders: Arc<[NodeId]>,
     /// The round number that heartbeats carry. It increases on each tick: see `lease.rs`.
     pub(crate) heartbeat_round: u64,
 }
@@ -133,6 +136,7 @@ impl GroupMembers {
 
         let mut members = Self {
             local_id,
+            avoided_leaders: Arc::default(),
             configuration: Configuration::default(),
             peers: Vec::new(),
             non_members: Vec::new(),
@@ -192,6 +196,21 @@ impl GroupMembers {
             let rank = voters.iter().position(|voter| *voter == peer.member);
             (!peer.is_voter, rank.unwrap_or(usize::MAX))
         });
+    }
+
+    /// Returns the members that are preferred to the local replica as leader.
+    pub(crate) fn preferred_to_local(&self) -> impl Iterator<Item = &PeerState> {
+        let rank = |(position, peer): (usize, &PeerState)| (self.is_avoided(peer), position);
+        let local = self.peers.iter().enumerate().find(|(_, peer)| peer.member.id == self.local_id);
+        let local_rank = local.map_or((true, usize::MAX), rank);
+
+        let preferred =
+            self.peers.iter().enumerate().filter(move |entry| rank(*entry) < local_rank);
+        preferred.map(|(_, peer)| peer)
+    }
+
+    fn is_avoided(&self, peer: &PeerState) -> bool {
+        self.avoided_leaders.contains(&peer.member.node)
     }
 
     /// Returns whether the local replica is the group's only member.
@@ -359,8 +378,8 @@ impl GroupMembers {
     }
 
     /// Returns the id of the best next leader among the intact voters that responded within
-    /// `silence_max`. The criteria are, in order: caught up, working disk, no corruption, longest
-    /// log, and preference.
+    /// `silence_max`. The criteria are, in order: caught up, working disk, no corruption, a node
+    /// that is not avoided, longest log, and preference.
     pub(crate) fn best_successor(
         &self,
         raw_node: &RawNode<RaftStore>,
@@ -377,7 +396,7 @@ impl GroupMembers {
             let status = peer.status;
             let is_caught_up = self.is_caught_up(raw_node, peer.member.id);
             let health = (!status.is_disk_stuck, !status.is_corrupt);
-            (is_caught_up, health, match_index(raw_node, peer))
+            (is_caught_up, health, !self.is_avoided(peer), match_index(raw_node, peer))
         });
         best.map(|peer| peer.member.id)
     }

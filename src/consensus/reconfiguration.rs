@@ -376,6 +376,7 @@ impl GroupEngine {
 
         let mut engine = Self::new(&spec, restored, recovery_id)?;
         engine.target = self.target.take();
+        engine.members.avoided_leaders = std::mem::take(&mut self.members.avoided_leaders);
         engine.schedule = std::mem::take(&mut self.schedule);
         engine.compare_with_target();
 

@@ -81,6 +81,10 @@ struct RecoverArgs {
     /// The ids of all other nodes of the cluster. Records that only they have are lost.
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     lost: Option<Vec<i32>>,
+    /// Go on although some partitions are only in the data directories of other nodes on this
+    /// machine. They start empty, and those directories stay as they are.
+    #[arg(long)]
+    only_this_directory: bool,
     #[command(flatten)]
     flags: RecoveryFlags,
     /// How results are printed.
@@ -210,7 +214,9 @@ impl RecoverArgs {
     fn run(self) -> Result<(), CommandError> {
         check_stopped(&self.dir)?;
 
-        let report = log_tools::recover(&self.dir, self.flags.consent(self.lost));
+        let mut consent = self.flags.consent(self.lost);
+        consent.leaves_other_directories = self.only_this_directory;
+        let report = log_tools::recover(&self.dir, consent);
         let report = report.map_err(CommandError::refused)?;
 
         match self.format {
@@ -272,6 +278,12 @@ fn recovery_text(report: &RecoveryReport) -> String {
         if !others.is_empty() {
             text += &format!("; other replicas: nodes {}", others.join(", "));
         }
+        if partition.is_only_in_other_directory() {
+            text += &format!(
+                "; ON THIS MACHINE, ONLY THE DIRECTORY OF NODE {} HAS IT",
+                partition.neighbours[0]
+            );
+        }
         if let Some(offset) = partition.continues_at {
             // Only the recovery itself draws the jump's random part.
             let bound = if report.new_cluster.is_some() { "" } else { " or above" };
@@ -291,10 +303,15 @@ fn recovery_text(report: &RecoveryReport) -> String {
              join it\n"
         ),
         None => format!(
-            "Nothing was changed. If the other nodes are gone for good, --lost {}{} lets this one continue alone. Records that only \
+            "Nothing was changed. If the other nodes are gone for good, --lost {}{}{} lets this one continue alone. Records that only \
              they have are then lost, even acknowledged ones\n",
             other_node_ids(report).join(","),
-            side_effects(report).needed_flag()
+            side_effects(report).needed_flag(),
+            if report.partitions.iter().any(|partition| partition.is_only_in_other_directory()) {
+                " --only-this-directory"
+            } else {
+                ""
+            }
         ),
     }
 }
@@ -333,6 +350,7 @@ fn recovery_json(report: &RecoveryReport) -> serde_json::Value {
             "offsets": partition.offsets.as_ref().map(|range| [range.start.0, range.end.0]),
             "continues_at": partition.continues_at.map(|offset| offset.0),
             "damaged": partition.is_corrupt,
+            "only_in_other_directory": partition.is_only_in_other_directory(),
             "tiered": partition.is_tiered,
             "starts_empty_despite_bucket": partition.starts_empty_despite_bucket(),
             "mirrored_in_reverse": partition.is_mirrored_in_reverse,

@@ -18,6 +18,7 @@ pub mod latency;
 pub mod listen_names;
 pub mod local_names;
 pub mod machine;
+pub mod machine_name;
 pub mod memory;
 pub mod memory_files;
 pub mod panics;

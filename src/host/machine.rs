@@ -21,6 +21,11 @@ pub trait Machine {
     /// Returns an id that changes with each boot of the host.
     fn boot_id(&self) -> String;
 
+    /// Returns the name that all nodes on this host share, if it is known.
+    fn name(&self) -> Option<String> {
+        None
+    }
+
     /// Returns what distinguishes a file from its copies. By default, the real file system has it.
     fn file_identity(&self, path: &Path) -> Boxed<io::Result<FileIdentity>> {
         let path = path.to_owned();

@@ -303,6 +303,10 @@ impl Machine for HostProcess {
         boot.map_or_else(|_| format!("{:016x}", entropy()), |boot| boot.trim().to_owned())
     }
 
+    fn name(&self) -> Option<String> {
+        corelog_host::machine_name::read_machine_name()
+    }
+
     fn start_cores(&self, main: CoreMain) -> io::Result<()> {
         let plans = (0..).map(CoreId).zip(&self.cpus).map(|(core, &cpu)| CorePlan { core, cpu });
         let buckets = self.buckets.clone();

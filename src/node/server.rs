@@ -301,6 +301,7 @@ impl<'a> Server<'a> {
         plan = self.attach_audit_and_status(plan);
         plan.voters = metadata_replicas(&member.voters);
         plan.learners = metadata_replicas(&member.learners);
+        plan.machine = settings.machine.clone().or_else(|| self.machine.name());
         plan.is_replacement = member.is_replacement;
         plan.node.incarnation = member.incarnation;
 
@@ -543,6 +544,7 @@ fn plan_from_settings(
 
     Ok(NodePlan {
         status: None,
+        machine: None,
         registry: None,
         enforcement: AclEnforcement::new(settings, &listener_options.access),
         data_dir: settings.data_dir.clone(),

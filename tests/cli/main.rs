@@ -32,6 +32,7 @@ mod logging;
 mod logins;
 mod lost;
 mod lost_state;
+mod machines;
 mod members;
 mod metrics;
 mod mirror_access;

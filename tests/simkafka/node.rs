@@ -314,7 +314,12 @@ impl SimNode {
         numbering: OffsetNumbering,
     ) -> Task<Result<RecoveryReport, String>> {
         self.run_offline(async move |rt| {
-            let consent = RecoveryConsent { lost_nodes: lost, numbering, allows_empty_start: true };
+            let consent = RecoveryConsent {
+                lost_nodes: lost,
+                numbering,
+                allows_empty_start: true,
+                ..RecoveryConsent::default()
+            };
             corelog_node::recover(rt, DATA_DIR.as_ref(), &consent, &Default::default()).await
         })
     }

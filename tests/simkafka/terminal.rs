@@ -122,7 +122,7 @@ impl Terminal {
     /// determine that.
     pub fn may_stop(&self, node: NodeId) -> CommandFuture<Option<bool>> {
         self.execute(async move |client| {
-            Ok(client.stop_obstacles(node).await?.map(|obstacles| obstacles.is_empty()))
+            Ok(client.stop_obstacles(&[node]).await?.map(|obstacles| obstacles.is_empty()))
         })
     }
 
@@ -144,6 +144,7 @@ impl Terminal {
                 lost_nodes: Some(offline.lost_nodes),
                 numbering,
                 allows_empty_start: true,
+                ..RecoveryConsent::default()
             };
             let election = match offline.prospect {
                 RecoveryProspect::NoReplica => {

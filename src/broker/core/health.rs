@@ -70,16 +70,16 @@ pub(crate) async fn check_cluster(core: &Rc<Core>) -> HealthVerdict {
 }
 
 /// Collects the reports of all nodes, and decides whether the cluster stays available without
-/// `node`.
+/// `nodes`.
 pub(crate) async fn may_stop(
     core: &Rc<Core>,
-    node: NodeId,
+    nodes: &[NodeId],
     may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
 ) -> StopVerdict {
     let ClusterReports { reports, .. } = collect_consistent_reports(core).await;
     core.view(|view| {
         let responses = NodeReports::new(view.image, view.status, &reports);
-        check_may_stop(&responses, node, may_describe)
+        check_may_stop(&responses, nodes, may_describe)
     })
 }
 

@@ -3,6 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use corelog_base::GroupId;
+use corelog_consensus::ConsensusInput;
 use corelog_rt::ReusableTimer;
 
 use super::core::Core;
@@ -146,7 +148,13 @@ fn transfer_to_preferred_leaders(core: &Rc<Core>) {
         return;
     };
 
-    let transfers = core.step_replication(|cx| cx.state.preferred_transfers(&cx.view));
+    let mut transfers = core.step_replication(|cx| cx.state.preferred_transfers(&cx.view));
+    // The metadata has no replica that would hold its requests meanwhile.
+    for (group, successor) in transfers.extract_if(.., |(group, _)| *group == GroupId::METADATA) {
+        let transfer = successor.map(|to| ConsensusInput::TransferLeadership { group, to });
+        core.run(|_, effects| effects.consensus_inputs.extend(transfer));
+    }
+
     if !transfers.is_empty() {
         let task_core = Rc::clone(core);
         core.rt.spawn(async move {

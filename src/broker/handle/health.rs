@@ -36,15 +36,15 @@ impl Broker {
     }
 
     /// Checks with fresh reports from all nodes whether all partitions and the controller quorum
-    /// stay available without `node`. A node that does not respond counts as stopped too. Takes at
+    /// stay available without `nodes`. A node that does not respond counts as stopped too. Takes at
     /// most a few seconds.
     ///
     /// The obstacles name only the topics that `may_describe` accepts.
     pub async fn may_stop(
         &self,
-        node: NodeId,
+        nodes: &[NodeId],
         may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
     ) -> StopVerdict {
-        health::may_stop(&self.0, node, may_describe).await
+        health::may_stop(&self.0, nodes, may_describe).await
     }
 }

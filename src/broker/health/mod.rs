@@ -13,6 +13,7 @@ pub(crate) mod cluster;
 mod controller;
 mod disk;
 pub(crate) mod local_groups;
+mod machines;
 pub(crate) mod outages;
 pub(crate) mod placement;
 mod reassignments;

@@ -1,4 +1,4 @@
-//! Decides whether a node may stop: every Raft group with a replica there must stay available.
+//! Decides whether nodes may stop together: every Raft group with a replica there must stay available.
 //!
 //! A remaining replica counts only if its node has just reported it as usable, and its leader has
 //! just reported it as caught up.
@@ -39,7 +39,8 @@ impl StopVerdict {
     }
 }
 
-/// The way in which stopping a node would endanger the availability of a Raft group.
+/// The way in which a stop would endanger the availability of a Raft group. `stopped` counts the
+/// group's replicas on the stopping nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum StopImpact {
     /// The node has the group's only replica.
@@ -47,21 +48,22 @@ enum StopImpact {
     /// The group has no leader to report its ISR, and may need this replica to elect one.
     Offline,
     /// The remaining in-sync replicas would not be a majority.
-    NoQuorum { remaining: usize, replicas: usize },
+    NoQuorum { remaining: usize, replicas: usize, stopped: usize },
     /// The remaining in-sync replicas would be fewer than `min.insync.replicas`.
-    BelowMinIsr { remaining: usize, replicas: usize, min_isr: usize },
+    BelowMinIsr { remaining: usize, replicas: usize, stopped: usize, min_isr: usize },
     /// The group's voters are changing, so any count of them would soon be outdated.
     Reconfiguring,
 }
 
-/// Returns the obstacles to stopping `node`, with the partitions grouped by how they are affected.
-/// The partitions of a topic that `may_describe` refuses are counted, but not named.
+/// Returns the obstacles to stopping all `nodes` at once, with the partitions grouped by how they
+/// are affected. The partitions of a topic that `may_describe` refuses are counted, but not named.
 pub(crate) fn check_may_stop(
     reports: &NodeReports<'_>,
-    node: NodeId,
+    nodes: &[NodeId],
     may_describe: &dyn Fn(&MetadataImage, &str) -> bool,
 ) -> StopVerdict {
-    let mut obstacles: Vec<StopObstacle> = controller_obstacle(reports, node).into_iter().collect();
+    let mut obstacles: Vec<StopObstacle> =
+        controller_obstacle(reports, nodes).into_iter().collect();
 
     let mut topics: Vec<&TopicImage> = reports.image.topics().collect();
     // Only the first partitions are listed by name, so put the users' topics first.
@@ -72,14 +74,14 @@ pub(crate) fn check_may_stop(
         let is_visible = may_describe(reports.image, &topic.name);
         let min_isr = topic.settings().min_insync_replicas as usize;
         for partition in topic.partitions() {
-            if !partition.members().any(|member| member.node == node) {
+            if !partition.members().any(|member| nodes.contains(&member.node)) {
                 continue;
             }
 
             let replicas = partition.replica_nodes();
             let impact = match partition.moving {
                 Some(_) => Some(StopImpact::Reconfiguring),
-                None => stop_impact(reports, partition.group, &replicas, min_isr, node),
+                None => stop_impact(reports, partition.group, &replicas, min_isr, nodes),
             };
             let Some(impact) = impact else { continue };
 
@@ -99,17 +101,17 @@ pub(crate) fn check_may_stop(
     StopVerdict { obstacles }
 }
 
-/// Returns an obstacle if stopping `node` would endanger the controller quorum.
-fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopObstacle> {
+/// Returns an obstacle if stopping `nodes` would endanger the controller quorum.
+fn controller_obstacle(reports: &NodeReports<'_>, nodes: &[NodeId]) -> Option<StopObstacle> {
     let group = GroupId::METADATA;
     let voters: Vec<NodeId> = reports.image.voters().iter().map(|voter| voter.node).collect();
 
     // During a reconfiguration, a node that the metadata no longer lists may still be a voter.
     let impact = if reports.leader_report(group).is_some_and(|report| report.is_reconfiguring) {
         StopImpact::Reconfiguring
-    } else if voters.contains(&node) {
+    } else if voters.iter().any(|voter| nodes.contains(voter)) {
         // The metadata has no `min.insync.replicas`: a majority is enough.
-        stop_impact(reports, group, &voters, 1, node)?
+        stop_impact(reports, group, &voters, 1, nodes)?
     } else {
         return None;
     };
@@ -121,7 +123,7 @@ fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopOb
         StopImpact::Offline => {
             "the controller quorum has no leader: see 'corelog cluster health'".to_owned()
         }
-        StopImpact::NoQuorum { remaining, replicas }
+        StopImpact::NoQuorum { remaining, replicas, .. }
         | StopImpact::BelowMinIsr { remaining, replicas, .. } => format!(
             "the controller quorum would be lost: {remaining} of {replicas} voters would be in sync and reach each other"
         ),
@@ -133,14 +135,14 @@ fn controller_obstacle(reports: &NodeReports<'_>, node: NodeId) -> Option<StopOb
     Some(StopObstacle { message, is_by_design: impact.is_by_design() })
 }
 
-/// Returns how stopping the node `stopped` would affect a group with replicas on `nodes`, or `None`
-/// if the group would stay available.
+/// Returns how stopping the nodes `stopping` would affect a group with replicas on `nodes`, or
+/// `None` if the group would stay available.
 fn stop_impact(
     reports: &NodeReports<'_>,
     group: GroupId,
     nodes: &[NodeId],
     min_isr: usize,
-    stopped: NodeId,
+    stopping: &[NodeId],
 ) -> Option<StopImpact> {
     let replicas = nodes.len();
     if replicas == 1 {
@@ -153,7 +155,7 @@ fn stop_impact(
     let stays_in_sync = |node: &NodeId| {
         let lags = leader_report.lagging.contains(node)
             || leader_report.out_of_sync.iter().any(|replica| replica.node == *node);
-        *node != stopped && !lags && reports.is_replica_usable(group, *node)
+        !stopping.contains(node) && !lags && reports.is_replica_usable(group, *node)
     };
     let in_sync: Vec<NodeId> = nodes.iter().copied().filter(stays_in_sync).collect();
 
@@ -165,10 +167,11 @@ fn stop_impact(
 
     // A partition never requires more acknowledgements than it has replicas.
     let min_isr = min_isr.min(replicas);
+    let stopped = nodes.iter().filter(|node| stopping.contains(node)).count();
     if remaining <= replicas / 2 {
-        Some(StopImpact::NoQuorum { remaining, replicas })
+        Some(StopImpact::NoQuorum { remaining, replicas, stopped })
     } else if remaining < min_isr {
-        Some(StopImpact::BelowMinIsr { remaining, replicas, min_isr })
+        Some(StopImpact::BelowMinIsr { remaining, replicas, stopped, min_isr })
     } else if leader_report.is_reconfiguring {
         Some(StopImpact::Reconfiguring)
     } else {
@@ -181,8 +184,10 @@ impl StopImpact {
     fn is_by_design(self) -> bool {
         match self {
             Self::OnlyReplica => true,
-            Self::NoQuorum { remaining, replicas }
-            | Self::BelowMinIsr { remaining, replicas, .. } => remaining + 1 == replicas,
+            Self::NoQuorum { remaining, replicas, stopped }
+            | Self::BelowMinIsr { remaining, replicas, stopped, .. } => {
+                remaining + stopped == replicas
+            }
             Self::Offline | Self::Reconfiguring => false,
         }
     }
@@ -194,7 +199,7 @@ impl StopImpact {
             Self::Offline => format!(
                 "offline: {names}. Try again once there is a leader, or see 'corelog cluster recover'"
             ),
-            Self::NoQuorum { remaining, replicas } => format!(
+            Self::NoQuorum { remaining, replicas, .. } => format!(
                 "{names} would lose the quorum: {remaining} of {replicas} replicas would be in sync and reach each other"
             ),
             Self::BelowMinIsr { remaining, min_isr, .. } => format!(

@@ -82,7 +82,7 @@ impl TestCluster {
     fn obstacles(&self, node: i32) -> Vec<StopObstacle> {
         let status = ClusterStatus::default();
         let reports = NodeReports::new(&self.image, &status, &self.reports);
-        check_may_stop(&reports, NodeId(node), &|_, _| true).obstacles
+        check_may_stop(&reports, &[NodeId(node)], &|_, _| true).obstacles
     }
 
     /// Returns for each of the three nodes whether it may stop.

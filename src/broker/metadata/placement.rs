@@ -320,6 +320,7 @@ pub(crate) fn create_raft_group(
     target: Option<TargetConfiguration>,
     restored_log: Option<&RestoredGroup>,
     state_loss: StateLoss,
+    image: &MetadataImage,
     boot: &mut BootState,
     effects: &mut Effects,
 ) {
@@ -343,7 +344,8 @@ pub(crate) fn create_raft_group(
         ..stored_state
     };
 
-    let is_preferred = spec.voters.first().is_some_and(|first| first.id == replica_id);
+    let preferred = spec.voters.iter().min_by_key(|voter| image.is_in_maintenance(voter.node));
+    let is_preferred = preferred.is_some_and(|first| first.id == replica_id);
     let configuration = restored
         .configuration_entry
         .as_ref()

@@ -1,9 +1,9 @@
 //! Evaluates the responses to a quorum read: whether they confirm the controller, and what the
 //! cluster's time is. `core/permit.rs` sends the requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{CollectTree, NodeId};
+use corelog_base::{CollectTree, NodeId, TimestampMs};
 use corelog_cluster::MetadataImage;
 
 use crate::api::{ClockReport, QuorumStatus};
@@ -77,7 +77,7 @@ pub(crate) fn majority_agrees_on_time(
     image: &MetadataImage,
     responses: &[QuorumReadResponse],
 ) -> bool {
-    let Some(time) = majority_times(&member_nodes(image), responses) else {
+    let Some(time) = cluster_time(image, responses) else {
         return false;
     };
     let Some(lower_bound) = time.lower_bound else {
@@ -93,48 +93,79 @@ pub(crate) fn member_nodes(image: &MetadataImage) -> BTreeSet<NodeId> {
     image.nodes().map(|node| node.id).chain(voters).collect_tree()
 }
 
-/// Computes the times that a majority of the members' clocks has reached and has not passed.
-/// Returns `None` if no member has reported a time.
+/// Computes the times that a majority of the members and a majority of their machines have both
+/// reached, and both not passed. Returns `None` if no member has reported a time.
 ///
-/// A member that did not respond may have any time. A member whose version reports no time is not
-/// counted.
-pub(crate) fn majority_times(
-    members: &BTreeSet<NodeId>,
+/// The nodes of a machine share its clock. So a machine with most of the nodes can't outvote the
+/// others.
+pub(crate) fn cluster_time(
+    image: &MetadataImage,
     responses: &[QuorumReadResponse],
 ) -> Option<ClusterTime> {
-    let mut steady_times = Vec::new();
-    let mut wall_times = Vec::new();
-    let mut response_count = 0;
-    for response in responses {
-        if !members.contains(&response.node) {
-            continue;
-        }
+    let members = member_nodes(image);
+    let by_nodes = majority_times(&members, responses, |node| node)?;
+    let by_machines = majority_times(&members, responses, |node| image.machine_of(node))?;
 
-        response_count += 1;
-        if let Some(clock) = response.clock {
-            steady_times.push(clock.steady);
-            wall_times.push(clock.wall);
-        }
+    // The minimum of two options is `None` if either is.
+    Some(ClusterTime {
+        lower_bound: by_nodes.lower_bound.min(by_machines.lower_bound),
+        upper_bound: by_nodes.upper_bound.max(by_machines.upper_bound),
+        wall_upper_bound: by_nodes.wall_upper_bound.max(by_machines.wall_upper_bound),
+        wall_lower_bound: by_nodes.wall_lower_bound.min(by_machines.wall_lower_bound),
+    })
+}
+
+/// Computes the times that a majority of the voters has reached and has not passed. `voter_of`
+/// names the voter to which a member belongs. Returns `None` if no member has reported a time.
+///
+/// A voter without a response may have any time. A voter whose version reports no time is not
+/// counted. A voter with several responses has reached a time if most of those have.
+fn majority_times<V: Ord>(
+    members: &BTreeSet<NodeId>,
+    responses: &[QuorumReadResponse],
+    voter_of: impl Fn(NodeId) -> V,
+) -> Option<ClusterTime> {
+    let mut clocks_by_voter: BTreeMap<V, Vec<ClockReport>> = BTreeMap::new();
+    for response in responses.iter().filter(|response| members.contains(&response.node)) {
+        clocks_by_voter.entry(voter_of(response.node)).or_default().extend(response.clock);
     }
+    let voter_count = BTreeSet::from_iter(members.iter().map(|node| voter_of(*node))).len();
+    let silent_count = voter_count - clocks_by_voter.len();
 
-    steady_times.sort_unstable();
-    wall_times.sort_unstable();
-
-    let silent_count = members.len() - response_count;
-    // The element at index `half` completes a majority, counted from either end.
-    let half = usize::midpoint(steady_times.len(), silent_count);
+    let bounds = |time_of: fn(&ClockReport) -> TimestampMs| {
+        let of_voter = |clocks: &Vec<ClockReport>| {
+            let times = Vec::from_iter(clocks.iter().map(time_of));
+            Some((majority_bound(times.clone(), 0).0?, majority_bound(times, 0).1?))
+        };
+        let (reached, not_passed) = clocks_by_voter.values().filter_map(of_voter).unzip();
+        (majority_bound(reached, silent_count).0, majority_bound(not_passed, silent_count).1)
+    };
+    let (lower_bound, upper_bound) = bounds(|clock| clock.steady);
+    let (wall_lower_bound, wall_upper_bound) = bounds(|clock| clock.wall);
 
     Some(ClusterTime {
-        lower_bound: steady_times.iter().rev().nth(half).copied(),
-        upper_bound: *steady_times.get(half).or(steady_times.last())?,
-        wall_upper_bound: *wall_times.get(half).or(wall_times.last())?,
-        wall_lower_bound: wall_times.iter().rev().nth(half).copied(),
+        lower_bound,
+        upper_bound: upper_bound?,
+        wall_upper_bound: wall_upper_bound?,
+        wall_lower_bound,
     })
+}
+
+/// Returns the time that a majority has reached, and the time that a majority has not passed. The
+/// latter is the latest of `times` if too many are silent.
+fn majority_bound(
+    mut times: Vec<TimestampMs>,
+    silent_count: usize,
+) -> (Option<TimestampMs>, Option<TimestampMs>) {
+    times.sort_unstable();
+    // The element at index `half` completes a majority, counted from either end.
+    let half = usize::midpoint(times.len(), silent_count);
+    (times.iter().rev().nth(half).copied(), times.get(half).or(times.last()).copied())
 }
 
 #[cfg(test)]
 mod tests {
-    use corelog_base::{LeaderEpoch, TimestampMs};
+    use corelog_base::LeaderEpoch;
 
     use super::*;
 
@@ -153,7 +184,8 @@ mod tests {
 
             let reached = reached.map(TimestampMs);
             let latest = TimestampMs(latest);
-            let comparison = majority_times(&(0..count).map(NodeId).collect(), &responses);
+            let comparison =
+                majority_times(&(0..count).map(NodeId).collect(), &responses, |node| node);
             let latest_wall = TimestampMs(latest.0 + 1);
             assert_eq!(
                 comparison,
@@ -174,6 +206,25 @@ mod tests {
         check(4, &[900, 7, 901, 8], Some(8), 900);
         check(4, &[900, 901], None, 901);
         check(5, &[900, 7, 901], Some(7), 901);
+    }
+
+    #[test]
+    fn a_machine_has_one_vote_however_many_nodes_it_has() {
+        // The nodes from 2 on share a machine, whose clock is ahead.
+        let reached = |clocks: &[(i32, i64)]| {
+            let responses = Vec::from_iter(clocks.iter().map(|(node, time)| QuorumReadResponse {
+                node: NodeId(*node),
+                controller: None,
+                clock: Some(ClockReport { steady: TimestampMs(*time), wall: TimestampMs(*time) }),
+            }));
+            let time =
+                majority_times(&(0..5).map(NodeId).collect(), &responses, |node| node.0.min(2));
+            time.unwrap().lower_bound.map(|time| time.0)
+        };
+
+        assert_eq!(reached(&[(0, 7), (1, 8), (2, 900), (3, 900), (4, 900)]), Some(8));
+        assert_eq!(reached(&[(0, 7), (2, 900)]), Some(7));
+        assert_eq!(reached(&[(2, 900), (3, 900), (4, 900)]), None);
     }
 
     #[test]

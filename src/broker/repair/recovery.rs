@@ -53,6 +53,8 @@ pub struct RecoverablePartition {
     pub is_corrupt: bool,
     /// The other nodes that have a replica of the partition.
     pub other_nodes: Vec<NodeId>,
+    /// Those of them that run on this node's machine.
+    pub neighbours: Vec<NodeId>,
     /// Whether the bucket may have records of the partition.
     pub is_tiered: bool,
     /// Whether the partition's records are mirrored back to its former source.
@@ -60,6 +62,12 @@ pub struct RecoverablePartition {
 }
 
 impl RecoverablePartition {
+    /// Returns whether the partition would start empty, although another data directory of this
+    /// machine has a replica.
+    pub fn is_only_in_other_directory(&self) -> bool {
+        self.offsets.is_none() && !self.neighbours.is_empty()
+    }
+
     /// Returns whether the partition would start empty, although the bucket may have its records.
     pub fn starts_empty_despite_bucket(&self) -> bool {
         let offsets = self.offsets.as_ref();
@@ -177,6 +185,11 @@ impl RecoverableNode {
                 .members()
                 .map(|member| member.node)
                 .filter(|node| *node != self.node)
+                .collect(),
+            neighbours: partition
+                .members()
+                .map(|member| member.node)
+                .filter(|node| self.image.share_machine(self.node, *node))
                 .collect(),
             is_tiered: self.image.was_ever_tiered(topic.id),
             is_mirrored_in_reverse: topic.is_mirrored_in_reverse(),

@@ -1,4 +1,5 @@
-//! Preferred leader election: returns the leadership of each partition to its first replica.
+//! Preferred leader election: returns the leadership of each partition to its first replica. A node
+//! in maintenance gets none, and hands its own to the first other replica that is in sync.
 //!
 //! A partition accepts no records for a moment while its leader changes. So a node gets one
 //! partition first, and more at a time once that has worked. If a node fails to take over, or soon
@@ -8,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corelog_base::{GroupId, Monotonic, NodeId, RaftMember};
-use corelog_cluster::NodeState;
 
 use super::isr::SUCCESSOR_LAG_MAX;
 use crate::replica::Replica;
@@ -31,7 +31,13 @@ const HISTORY_RETENTION: Duration = Duration::from_secs(600);
 
 /// Paces the transfers of leadership from this core back to the preferred leaders, per node.
 #[derive(Default)]
-pub(super) struct PreferredLeaderBalancer(BTreeMap<NodeId, TransferHistory>);
+pub(super) struct PreferredLeaderBalancer {
+    by_node: BTreeMap<NodeId, TransferHistory>,
+    /// The nodes in maintenance during the transfers in `by_node`.
+    in_maintenance: Vec<NodeId>,
+    /// Whether this node is one of them. Its backoff then stays at [`BACKOFF_MIN`].
+    must_hand_over: bool,
+}
 
 /// The recent leader transfers to one preferred node, with their ramp-up and backoff.
 #[derive(Default)]
@@ -50,9 +56,18 @@ struct TransferHistory {
 }
 
 impl PreferredLeaderBalancer {
+    /// Forgets the earlier transfers if a maintenance has begun or ended. A leadership that returns
+    /// for that reason is no failure.
+    pub(super) fn set_maintenance(&mut self, local: NodeId, in_maintenance: Vec<NodeId>) {
+        if in_maintenance != self.in_maintenance {
+            let must_hand_over = in_maintenance.contains(&local);
+            *self = Self { by_node: BTreeMap::new(), in_maintenance, must_hand_over };
+        }
+    }
+
     /// Ends the current pause of the transfers to `node`. Another failure still doubles the pause.
     pub(super) fn end_backoff(&mut self, node: NodeId, now: Monotonic) {
-        if let Some(history) = self.0.get_mut(&node) {
+        if let Some(history) = self.by_node.get_mut(&node) {
             history.backoff_until = history.backoff_until.min(now);
         }
     }
@@ -69,7 +84,7 @@ impl PreferredLeaderBalancer {
             by_node.entry(member.node).or_default().push((group, member));
         }
 
-        self.0.retain(|node, history| {
+        self.by_node.retain(|node, history| {
             if by_node.contains_key(node) {
                 return true;
             }
@@ -80,10 +95,11 @@ impl PreferredLeaderBalancer {
             now < history.transferred_at.max(history.backoff_until) + HISTORY_RETENTION
         });
 
+        let backoff_max = if self.must_hand_over { BACKOFF_MIN } else { BACKOFF_MAX };
         let mut transfers = Vec::new();
         for (node, candidates) in by_node {
-            let history = self.0.entry(node).or_default();
-            transfers.extend(history.next_transfers(now, candidates));
+            let history = self.by_node.entry(node).or_default();
+            transfers.extend(history.next_transfers(now, candidates, backoff_max));
         }
         transfers
     }
@@ -96,11 +112,12 @@ impl TransferHistory {
         &mut self,
         now: Monotonic,
         candidates: Vec<(GroupId, RaftMember)>,
+        backoff_max: Duration,
     ) -> Vec<(GroupId, RaftMember)> {
         // A transferred partition is led by this core again, so the node failed to take or to keep
         // it.
         if candidates.iter().any(|(group, _)| self.transferred.contains(group)) {
-            self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            self.backoff = (self.backoff * 2).clamp(BACKOFF_MIN, backoff_max);
             self.backoff_until = now + self.backoff;
             self.round_size = 0;
             self.transferred.clear();
@@ -121,41 +138,61 @@ impl TransferHistory {
     }
 }
 
-/// Returns the preferred leaders that could take over a partition from this core now.
+/// Returns the replicas that could take over a Raft group from this core now, and should.
 pub(super) fn transfer_candidates(view: &View<'_>) -> Vec<(GroupId, RaftMember)> {
-    view.replicas
-        .values()
-        .filter(|replica| !replica.assignment.is_sole_replica())
-        .filter_map(|replica| eligible_preferred_leader(view, replica))
-        .collect()
+    let is_in_maintenance = view.image.is_in_maintenance(view.node);
+    let mut candidates = Vec::new();
+    if is_in_maintenance && view.leads_metadata() {
+        candidates.extend(first_successor(view, GroupId::METADATA, view.image.voters()));
+    }
+
+    let replicated = view.replicas.values().filter(|replica| !replica.assignment.is_sole_replica());
+    candidates.extend(replicated.filter_map(|replica| {
+        let replicas = led_replicas(view, replica)?;
+        if is_in_maintenance {
+            return first_successor(view, replica.assignment.group, replicas);
+        }
+
+        let preferred =
+            replicas.first().filter(|preferred| !view.image.is_drained(preferred.node))?;
+        first_successor(view, replica.assignment.group, &[*preferred])
+    }));
+    candidates
 }
 
-/// Returns the preferred replica of a partition that `replica` leads in its stead, if it is in sync
-/// and its node is active.
-fn eligible_preferred_leader(view: &View<'_>, replica: &Replica) -> Option<(GroupId, RaftMember)> {
+/// Returns the replicas of a partition that `replica` leads, with the preferred leader first.
+fn led_replicas<'a>(view: &View<'a>, replica: &Replica) -> Option<&'a [RaftMember]> {
     // Only a leader has a leading epoch.
     replica.partition().leading_epoch()?;
 
-    let group = replica.assignment.group;
     let key = replica.assignment.key;
-    let partition = view.image.topic(key.topic)?.partition(key.partition)?;
-    let preferred = *partition.replicas.first()?;
-    let node = view.image.node(preferred.node)?;
-    if preferred.node == view.node || node.state != NodeState::Active {
-        return None;
-    }
+    Some(&view.image.topic(key.topic)?.partition(key.partition)?.replicas)
+}
+
+/// Returns the first of `members` that is in sync on another node, which is not in maintenance.
+fn first_successor(
+    view: &View<'_>,
+    group: GroupId,
+    members: &[RaftMember],
+) -> Option<(GroupId, RaftMember)> {
+    let may_lead = |member: &&RaftMember| {
+        let node = member.node;
+        node != view.node && view.image.node(node).is_some() && !view.image.is_in_maintenance(node)
+    };
+    let mut members = members.iter().filter(may_lead).peekable();
+    members.peek()?;
 
     let statuses = view.consensus.voter_statuses(group, view.now(), SUCCESSOR_LAG_MAX);
-    let status = statuses.iter().find(|status| status.member == preferred)?;
-    let is_in_sync = status.out_of_sync_since.is_none()
-        && !status.is_recovering
-        && !status.is_corrupt
-        && !status.is_disk_stuck;
-    if !is_in_sync {
-        return None;
-    }
-
-    Some((group, preferred))
+    let is_in_sync = |member: &&RaftMember| {
+        statuses.iter().any(|status| {
+            status.member == **member
+                && status.out_of_sync_since.is_none()
+                && !status.is_recovering
+                && !status.is_corrupt
+                && !status.is_disk_stuck
+        })
+    };
+    Some((group, *members.find(is_in_sync)?))
 }
 
 #[cfg(test)]

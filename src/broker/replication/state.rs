@@ -78,6 +78,7 @@ impl ReplicationState {
     /// Returns the partitions to transfer to their preferred leaders now, each with that replica's
     /// id. Called once per second.
     pub(crate) fn preferred_transfers(&mut self, view: &View<'_>) -> Vec<(GroupId, Option<u64>)> {
+        self.preferred.set_maintenance(view.node, view.image.nodes_in_maintenance());
         let due = self.preferred.due_transfers(view.now(), preferred::transfer_candidates(view));
         due.into_iter().map(|(group, member)| (group, Some(member.id))).collect()
     }

@@ -7,9 +7,7 @@ use corelog_base::TimestampMs;
 use corelog_metrics::{Finding, FindingKind, FindingSubject};
 
 use super::shard::Shard;
-use crate::metadata::quorum_read::{
-    CLOCK_SKEW_MS_MAX, QuorumReadResponse, majority_times, member_nodes,
-};
+use crate::metadata::quorum_read::{CLOCK_SKEW_MS_MAX, QuorumReadResponse, cluster_time};
 use crate::step::message::METADATA_CORE;
 
 /// The health warning for a host clock that differs from those of the other hosts.
@@ -83,7 +81,7 @@ impl Shard {
         responses: &[QuorumReadResponse],
         local_wall: Range<TimestampMs>,
     ) {
-        let Some(comparison) = majority_times(&member_nodes(&self.image), responses) else {
+        let Some(comparison) = cluster_time(&self.image, responses) else {
             return;
         };
 

@@ -125,6 +125,7 @@ impl Shard {
                 }
                 self.image = Arc::clone(image);
                 self.update_commit_policy();
+                self.raft.consensus.set_avoided_leaders(&image.nodes_in_maintenance());
                 self.leaders.route_changes().notify();
 
                 for (topic, name) in &delta.deleted_topics {

@@ -481,7 +481,7 @@ impl Shard {
     ) {
         self.conditions.apply(spec.group, condition::ConditionEvent::Started(state_loss));
         self.repairs.forget_scrub(spec.group);
-        create_raft_group(spec, target, restored, state_loss, &mut self.boot, effects);
+        create_raft_group(spec, target, restored, state_loss, &self.image, &mut self.boot, effects);
     }
 
     /// Passes a metadata change to the controller. Postpones it if it reuses the name of a topic

@@ -94,8 +94,19 @@ struct ListAclsArgs {
     common: CommonArgs,
 }
 
-/// Parses a user name, with or without `User:`, into the principal `User:NAME`.
+/// Parses a user name, with or without `User:`, into the principal `User:NAME`. Refuses another
+/// type of principal, such as `Group:eng`, which would become the name of a user that nobody has.
 fn parse_principal(text: &str) -> Result<String, String> {
+    let is_type = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_uppercase())
+            && word.chars().all(|c| c.is_ascii_alphabetic())
+    };
+    if text.split_once(':').is_some_and(|(kind, _)| kind != "User" && is_type(kind)) {
+        return Err(format!(
+            "ACLs apply only to users, so name each member. For a user with this name, write 'User:{text}'"
+        ));
+    }
+
     Ok(Principal::user(&parse_user_name(&parse_single_name(text)?)?).as_str().to_owned())
 }
 

@@ -16,6 +16,7 @@ use super::drain::{DrainArgs, RemoveNodeArgs, UndrainArgs};
 use super::elect::ElectArgs;
 use super::health::HealthArgs;
 use super::log_level::LogLevelArgs;
+use super::maintenance::MaintenanceCommand;
 use super::may_stop::MayStopArgs;
 use super::moves::{CancelMovesArgs, MovesArgs};
 use super::node_flags::NodeFlags;
@@ -47,6 +48,8 @@ enum ClusterCommand {
     Info(ClusterInfoArgs),
     Health(HealthArgs),
     MayStop(MayStopArgs),
+    #[command(subcommand)]
+    Maintenance(MaintenanceCommand),
     #[command(visible_alias = "reassignments")]
     Moves(MovesArgs),
     /// Move partitions, throttle and cancel moves, and elect leaders.
@@ -97,6 +100,7 @@ impl ClusterArgs {
             ClusterCommand::Info(info) => required.run(info.run()),
             ClusterCommand::Health(health) => required.run(health.run()),
             ClusterCommand::MayStop(may_stop) => required.run(may_stop.run()),
+            ClusterCommand::Maintenance(maintenance) => required.run(maintenance.run()),
             ClusterCommand::Moves(moves) => required.run(moves.run()),
             ClusterCommand::Partitions(partitions) => required.run(partitions.run()),
             ClusterCommand::Config(config) => required.run(config.run()),
@@ -127,6 +131,7 @@ impl ClusterCommand {
             | Self::Remove(_)
             | Self::Recover(_)
             | Self::Confirm(_) => RequiredAcls::on_cluster(&[Alter]),
+            Self::Maintenance(command) => command.required_acls(),
             Self::Moves(args) => args.required_acls(),
             Self::Partitions(command) => command.required_acls(),
             Self::Config(args) => args.required_acls(),
@@ -241,7 +246,7 @@ fn info_to_json(
 ///
 /// The controller in `info` is only a fallback: each broker names itself there, because it forwards
 /// changes to the leader.
-async fn find_active_controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
+pub(super) async fn find_active_controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
     match timeout(LEADERS_WAIT, client.controller_quorum()).await {
         Ok(Ok(Some(quorum))) => quorum.leader,
         // With ZooKeeper there is no quorum, and brokers name the real controller.

@@ -18,16 +18,17 @@ use crate::connection::flags::CommonArgs;
 use crate::output::error::{CommandError, EXIT_REFUSED};
 use crate::output::print::{print, print_json};
 use crate::output::terminal::abbreviate_list;
+use crate::values::nodes::format_node_ids;
 
-/// Check whether a node can be stopped safely now. Exits with 0 if so, 1 if not, and 3 if no broker
+/// Check whether a node, or several together, can be stopped safely now. Exits with 0 if so, 1 if not, and 3 if no broker
 /// was reached.
 #[derive(Args)]
 pub(super) struct MayStopArgs {
-    /// The node's id: 'corelog cluster info' shows it.
-    #[arg(value_name = "NODE")]
-    id: i32,
+    /// The nodes' ids, such as those of one server: 'corelog cluster info' shows them.
+    #[arg(value_name = "NODE", required = true, value_delimiter = ',')]
+    ids: Vec<i32>,
     /// Accept that partitions which need all their replicas pause: those with one or two replicas,
-    /// or whose min.insync.replicas requires all. Their other replicas must be in sync.
+    /// or whose min.insync.replicas requires all, or whose majority is on these nodes. Their other replicas must be in sync.
     #[arg(long)]
     accept_pause: bool,
     #[command(flatten)]
@@ -53,19 +54,19 @@ enum StopImpact {
     /// The partition is offline, so its ISR is unknown. The node may be needed to elect a leader.
     NoLeader,
     /// The remaining in-sync replicas would not be a majority.
-    NoQuorum { in_sync: usize, replicas: usize },
+    NoQuorum { in_sync: usize, replicas: usize, stopped: usize },
     /// The remaining in-sync replicas would be a majority, but fewer than `min.insync.replicas`.
-    BelowMinIsr { in_sync: usize, replicas: usize, min_in_sync: usize },
+    BelowMinIsr { in_sync: usize, replicas: usize, stopped: usize, min_in_sync: usize },
 }
 
 impl MayStopArgs {
     /// Prints the verdict with its reasons, and fails if the node must not be stopped.
     pub(super) async fn run(self) -> Result<(), CommandError> {
-        let node = NodeId(self.id);
+        let nodes = Vec::from_iter(self.ids.iter().copied().map(NodeId));
         let client = self.common.connect().await?;
-        let obstacles = match client.stop_obstacles(node).await? {
+        let obstacles = match client.stop_obstacles(&nodes).await? {
             Some(obstacles) => obstacles,
-            None => StopCheckSnapshot::fetch_obstacles(&client, node).await?,
+            None => StopCheckSnapshot::fetch_obstacles(&client, &nodes).await?,
         };
 
         let could_accept = obstacles.iter().all(|obstacle| obstacle.is_by_design);
@@ -81,7 +82,8 @@ impl MayStopArgs {
 
         if self.common.is_json() {
             print_json(&json!({
-                "node": node.0,
+                "node": self.ids[0],
+            "nodes": self.ids,
                 "may_stop": reasons.is_empty(),
                 "reasons": reasons,
                 "pauses": pauses,
@@ -89,7 +91,8 @@ impl MayStopArgs {
         } else if reasons.is_empty() {
             let pauses: String =
                 pauses.iter().map(|pause| format!("  accepted: {pause}\n")).collect();
-            print(&format!("yes: node {node} may be stopped\n{pauses}"))?;
+            let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+            print(&format!("yes: {noun} {} may be stopped\n{pauses}", format_node_ids(&nodes)))?;
         } else {
             let hint = if could_accept {
                 "Waiting doesn't change that. Add replicas, or run this with --accept-pause.\n"
@@ -114,39 +117,42 @@ impl MayStopArgs {
 }
 
 impl StopCheckSnapshot {
-    /// Fetches the cluster's state, and returns the reasons not to stop `node`. Fails if there is
-    /// no such node.
+    /// Fetches the cluster's state, and returns the reasons not to stop `nodes`. Fails if one of
+    /// them is unknown.
     async fn fetch_obstacles(
         client: &Client,
-        node: NodeId,
+        nodes: &[NodeId],
     ) -> Result<Vec<StopObstacle>, CommandError> {
-        let snapshot = Self::fetch(client, node).await?;
-        if snapshot.health.nodes.iter().all(|status| status.node != node) {
+        let snapshot = Self::fetch(client, nodes).await?;
+        let is_unknown =
+            |node: &&NodeId| snapshot.health.nodes.iter().all(|status| status.node != **node);
+        if let Some(node) = nodes.iter().find(is_unknown) {
             return Err(CommandError {
                 hint: Some("'corelog cluster info' shows the nodes.".to_owned()),
                 ..CommandError::usage(format!("the cluster has no node {node}"))
             });
         }
 
-        Ok(snapshot.obstacles(node))
+        Ok(snapshot.obstacles(nodes))
     }
 
     /// Returns the messages of all obstacles.
     #[cfg(test)]
     fn reasons(&self, node: NodeId) -> Vec<String> {
-        self.obstacles(node).into_iter().map(|obstacle| obstacle.message).collect()
+        self.obstacles(&[node]).into_iter().map(|obstacle| obstacle.message).collect()
     }
 
     /// Fetches the cluster's state, with `min.insync.replicas` of the topics that have a replica on
-    /// `node`.
-    async fn fetch(client: &Client, node: NodeId) -> Result<Self, CommandError> {
+    /// `nodes`.
+    async fn fetch(client: &Client, nodes: &[NodeId]) -> Result<Self, CommandError> {
         let moves = client.list_moves().await?;
         let voters = client.metadata_voters().await?;
         let metadata = client.metadata(TopicFilter::All).await?;
         // Fetched after the metadata, so that a node that went down meanwhile is seen as down.
         let health = client.health().await?;
 
-        let is_on_node = |partition: &PartitionMetadata| partition.replicas.contains(&node);
+        let is_on_node =
+            |partition: &PartitionMetadata| count_among(&partition.replicas, nodes) > 0;
         let topics: Vec<&str> = metadata
             .topics
             .iter()
@@ -167,30 +173,33 @@ impl StopCheckSnapshot {
         })
     }
 
-    /// Returns whether `node` would still be reachable after `stopped` has stopped.
-    fn remains_up(&self, node: NodeId, stopped: NodeId) -> bool {
+    /// Returns whether `node` would still be reachable after the nodes `stopped` have stopped.
+    fn remains_up(&self, node: NodeId, stopped: &[NodeId]) -> bool {
         let mut nodes = self.health.nodes.iter();
         // Apache Kafka doesn't list the nodes that are down.
-        node != stopped && nodes.any(|status| status.node == node && status.is_reachable)
+        !stopped.contains(&node) && nodes.any(|status| status.node == node && status.is_reachable)
     }
 
-    /// Returns the reasons not to stop the node, one per kind of impact.
-    fn obstacles(&self, node: NodeId) -> Vec<StopObstacle> {
-        let mut reasons = Vec::from_iter(self.controller_quorum_obstacle(node));
+    /// Returns the reasons not to stop the nodes, one per kind of impact.
+    fn obstacles(&self, nodes: &[NodeId]) -> Vec<StopObstacle> {
+        let mut reasons = Vec::from_iter(self.controller_quorum_obstacle(nodes));
 
         let mut by_impact: BTreeMap<StopImpact, Vec<String>> = BTreeMap::new();
         let mut replicas = BTreeSet::new();
         for (name, topic) in &self.metadata.topics {
             let min_in_sync = self.min_in_sync.get(name).copied().unwrap_or(1);
             for (index, partition) in &topic.partitions {
-                if !partition.replicas.contains(&node) {
+                let stopped = count_among(&partition.replicas, nodes);
+                if stopped == 0 {
                     continue;
                 }
 
                 replicas.insert(TopicPartition::new(name.as_str(), *index));
-                if let Some(impact) = StopImpact::assess(partition, min_in_sync, |replica| {
-                    self.remains_up(replica, node)
-                }) {
+                if let Some(impact) =
+                    StopImpact::assess(partition, min_in_sync, stopped, |replica| {
+                        self.remains_up(replica, nodes)
+                    })
+                {
                     by_impact.entry(impact).or_default().push(format!("{name}-{index}"));
                 }
             }
@@ -201,8 +210,8 @@ impl StopCheckSnapshot {
         }));
 
         let moving = self.moves.iter().filter(|reassignment| {
-            let mut nodes = reassignment.adding.iter().chain(&reassignment.removing);
-            replicas.contains(&reassignment.partition) || nodes.any(|id| *id == node)
+            let mut changing = reassignment.adding.iter().chain(&reassignment.removing);
+            replicas.contains(&reassignment.partition) || changing.any(|id| nodes.contains(id))
         });
         let moving = moving.map(|reassignment| {
             format!("{}-{}", reassignment.partition.topic, reassignment.partition.partition)
@@ -217,20 +226,21 @@ impl StopCheckSnapshot {
         reasons
     }
 
-    /// Returns an obstacle if the controller quorum would lose its majority without the node.
-    fn controller_quorum_obstacle(&self, node: NodeId) -> Option<StopObstacle> {
-        if !self.voters.contains(&node) {
+    /// Returns an obstacle if the controller quorum would lose its majority without the nodes.
+    fn controller_quorum_obstacle(&self, nodes: &[NodeId]) -> Option<StopObstacle> {
+        let stopped = count_among(&self.voters, nodes);
+        if stopped == 0 {
             return None;
         }
 
-        let remaining = self.voters.iter().filter(|voter| self.remains_up(**voter, node)).count();
+        let remaining = self.voters.iter().filter(|voter| self.remains_up(**voter, nodes)).count();
         let total = self.voters.len();
 
         (remaining <= total / 2).then(|| {
             let message = format!(
                 "the controller quorum would be lost: {remaining} of {total} voters would be available"
             );
-            let is_by_design = remaining + 1 == total;
+            let is_by_design = remaining + stopped == total;
             StopObstacle {
                 message,
                 is_by_design,
@@ -241,10 +251,12 @@ impl StopCheckSnapshot {
 
 impl StopImpact {
     /// Returns how the partition would be harmed if only the nodes that pass `remains_up` were
-    /// left. `min_in_sync` is its `min.insync.replicas`.
+    /// left. `min_in_sync` is its `min.insync.replicas`, and `stopped` counts its replicas that
+    /// would stop.
     fn assess(
         partition: &PartitionMetadata,
         min_in_sync: usize,
+        stopped: usize,
         remains_up: impl Fn(NodeId) -> bool,
     ) -> Option<Self> {
         let replicas = partition.replicas.len();
@@ -255,9 +267,9 @@ impl StopImpact {
         match in_sync {
             _ if replicas == 1 => Some(Self::OnlyReplica),
             _ if partition.leader.is_none() => Some(Self::NoLeader),
-            _ if in_sync <= replicas / 2 => Some(Self::NoQuorum { in_sync, replicas }),
+            _ if in_sync <= replicas / 2 => Some(Self::NoQuorum { in_sync, replicas, stopped }),
             _ if in_sync < min_in_sync => {
-                Some(Self::BelowMinIsr { in_sync, replicas, min_in_sync })
+                Some(Self::BelowMinIsr { in_sync, replicas, stopped, min_in_sync })
             }
             _ => None,
         }
@@ -269,9 +281,8 @@ impl StopImpact {
         match *self {
             Self::OnlyReplica => true,
             Self::NoLeader => false,
-            Self::NoQuorum { in_sync, replicas } | Self::BelowMinIsr { in_sync, replicas, .. } => {
-                in_sync + 1 == replicas
-            }
+            Self::NoQuorum { in_sync, replicas, stopped }
+            | Self::BelowMinIsr { in_sync, replicas, stopped, .. } => in_sync + stopped == replicas,
         }
     }
 
@@ -283,7 +294,7 @@ impl StopImpact {
             Self::NoLeader => format!(
                 "offline: {names}; try again once there is a leader, or see 'corelog cluster recover'"
             ),
-            Self::NoQuorum { in_sync, replicas } => format!(
+            Self::NoQuorum { in_sync, replicas, .. } => format!(
                 "{names} would lose the quorum: {in_sync} of {replicas} replicas would be in sync"
             ),
             Self::BelowMinIsr { in_sync, min_in_sync, .. } => format!(
@@ -292,6 +303,11 @@ impl StopImpact {
             ),
         }
     }
+}
+
+/// Returns how many of a group's `replicas` are on `nodes`.
+fn count_among(replicas: &[NodeId], nodes: &[NodeId]) -> usize {
+    replicas.iter().filter(|replica| nodes.contains(replica)).count()
 }
 
 #[cfg(test)]

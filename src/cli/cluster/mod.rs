@@ -12,6 +12,7 @@ mod findings;
 pub(crate) mod health;
 mod hints;
 mod log_level;
+mod maintenance;
 mod may_stop;
 pub(crate) mod moves;
 mod node_flags;

@@ -29,6 +29,7 @@ impl RecoveryFlags {
                 OffsetNumbering::Jump
             },
             allows_empty_start: self.start_empty,
+            leaves_other_directories: false,
         }
     }
 }

@@ -247,10 +247,13 @@ impl Client {
     ///
     /// # Errors
     /// If no broker responds.
-    pub async fn stop_obstacles(&self, node: NodeId) -> Result<Option<Vec<StopObstacle>>, Error> {
+    pub async fn stop_obstacles(
+        &self,
+        nodes: &[NodeId],
+    ) -> Result<Option<Vec<StopObstacle>>, Error> {
         let mut backoff = Backoff::new(self);
         loop {
-            match self.stop_obstacles_once(node).await {
+            match self.stop_obstacles_once(nodes).await {
                 Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
                 Err(error) => self.prepare_retry(&mut backoff, error).await?,
                 obstacles => return obstacles,
@@ -259,13 +262,25 @@ impl Client {
     }
 
     /// Makes one attempt of [`Client::stop_obstacles`].
-    async fn stop_obstacles_once(&self, node: NodeId) -> Result<Option<Vec<StopObstacle>>, Error> {
-        let request = DescribeClusterRequest { corelog_may_stop: node.0, ..Default::default() };
+    async fn stop_obstacles_once(
+        &self,
+        nodes: &[NodeId],
+    ) -> Result<Option<Vec<StopObstacle>>, Error> {
+        let request = match nodes {
+            [node] => DescribeClusterRequest { corelog_may_stop: node.0, ..Default::default() },
+            _ => DescribeClusterRequest {
+                corelog_may_stop_all: nodes.iter().map(|node| node.0).collect(),
+                ..Default::default()
+            },
+        };
         let reply = self.call_any_broker(&request).await?;
 
         let response: DescribeClusterResponse<'_> = reply.decode()?;
         check_code(response.error_code, response.error_message, || {
-            format!("check whether node {node} may stop")
+            format!(
+                "check whether node {} may stop",
+                Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", ")
+            )
         })?;
 
         let obstacles = response.corelog_obstacles.iter().map(|obstacle| StopObstacle {

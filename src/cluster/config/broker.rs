@@ -91,6 +91,8 @@ pub(crate) const RACK_AWARE_SELECTOR: &str =
 /// The config that stops a broker from getting new replicas. It can only be set dynamically, for
 /// one broker, because the controller doesn't read the files of other nodes.
 pub(crate) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+/// The config that takes the leaderships off a broker. It is set like [`CORDONED_LOG_DIRS`].
+pub(crate) const MAINTENANCE_ENABLE: &str = "corelog.maintenance.enable";
 /// The config that limits a node's uploads to the bucket.
 pub(crate) const REMOTE_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
 /// The config that limits a node's downloads for consumers.
@@ -155,6 +157,9 @@ static DEFINITIONS: &[ConfigDefinition] = &[
     dynamic(ConnectionLimits::PER_USER, Int, Some("2147483647"), Range(1, INT_MAX),
         "How many connections one principal may have to a node that enforces ACLs. Super users \
          have no limit."),
+    dynamic(MAINTENANCE_ENABLE, Boolean, Some("false"), Any,
+        "Whether the broker leads only the partitions that no other can lead. It is set for one \
+         broker, by 'corelog cluster maintenance'."),
     at_startup("default.replication.factor", Int, Some("1"), Range(1, 32_767),
         "The replication factor of a topic that is created without one. The default is 3 as soon \
          as the cluster has ever had three members."),
@@ -407,7 +412,7 @@ impl ConfigDefinition {
     pub fn is_applied_from_file(&self) -> bool {
         self.access != Informational
             && self.documentation != DOC_NO_EFFECT
-            && self.name != CORDONED_LOG_DIRS
+            && ![CORDONED_LOG_DIRS, MAINTENANCE_ENABLE].contains(&self.name)
             && !CLUSTER_ONLY_CONFIGS.contains(&self.name)
     }
 }

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use corelog_base::{CollectTree, NodeId};
 
 use super::{
-    CLUSTER_ONLY_CONFIGS, CORDONED_LOG_DIRS, ConfigAccess, ConfigLayers, broker_definition,
-    broker_definitions, is_cluster_wide, nearest_name,
+    CLUSTER_ONLY_CONFIGS, CORDONED_LOG_DIRS, ConfigAccess, ConfigLayers, MAINTENANCE_ENABLE,
+    broker_definition, broker_definitions, is_cluster_wide, nearest_name,
 };
 use crate::{Error, ErrorKind, SUPPORTED_FEATURE_LEVELS};
 
@@ -87,6 +87,7 @@ impl StaticBrokerConfig {
             ));
         }
         if definition.access == ConfigAccess::Informational
+            || name == MAINTENANCE_ENABLE
             || name == CORDONED_LOG_DIRS && !value.trim().is_empty()
         {
             return refuse(format!("{name} cannot be set here: {}", definition.documentation));

@@ -15,8 +15,8 @@ mod types;
 
 pub(crate) use broker::{CLUSTER_ONLY_CONFIGS, REGISTRY_VERSION_ACL};
 pub(crate) use broker::{
-    CORDONED_LOG_DIRS, RACK_AWARE_SELECTOR, RANGE_ASSIGNOR_CLASS, REMOTE_COPY_RATE,
-    REMOTE_FETCH_RATE, broker_definition,
+    CORDONED_LOG_DIRS, MAINTENANCE_ENABLE, RACK_AWARE_SELECTOR, RANGE_ASSIGNOR_CLASS,
+    REMOTE_COPY_RATE, REMOTE_FETCH_RATE, broker_definition,
 };
 pub use broker::{REGISTRY_ID_FLOOR, broker_definitions};
 pub(crate) use cluster_wide::{CLUSTER_WIDE_SETTINGS, ClusterWideSetting, is_cluster_wide};

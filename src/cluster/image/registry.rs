@@ -19,11 +19,8 @@ use corelog_base::{NodeId, Offset, TimestampMs, TopicId};
 
 use super::{MetadataImage, TopicImage};
 use crate::config::REGISTRY_VERSION_ACL;
-use crate::config::schema_validation::{
-    KEY_STRATEGY, KEY_VALIDATION, VALUE_STRATEGY, VALUE_VALIDATION,
-};
 use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
-use crate::record::{ConfigScope, LEVEL_OF_FULL_REGISTRY, MetadataRecord};
+use crate::record::{ConfigScope, MetadataRecord};
 use crate::topic_names::SCHEMAS_TOPIC;
 use crate::{AclOperation, Error, ErrorKind};
 
@@ -220,23 +217,6 @@ impl MetadataImage {
             }
         }
         Ok(())
-    }
-
-    /// Checks that the cluster can enforce a config that depends on the registry. All other configs
-    /// pass.
-    pub(crate) fn check_registry_config(&self, name: &str, value: &str) -> Result<(), Error> {
-        let is_validation = [KEY_VALIDATION, VALUE_VALIDATION].contains(&name);
-        let is_new =
-            is_validation || [KEY_STRATEGY, VALUE_STRATEGY, REGISTRY_VERSION_ACL].contains(&name);
-
-        let remedy = if is_new && self.feature_level() < LEVEL_OF_FULL_REGISTRY {
-            "the upgrade from version 0.6 is finalized: run `corelog cluster upgrade finalize`"
-        } else if is_validation && value == "true" && !self.has_registry() {
-            "a node runs the schema registry: set registry.listen. If another registry has written _schemas, register a schema at this one first"
-        } else {
-            return Ok(());
-        };
-        Err(Error::new(ErrorKind::InvalidConfig, format!("{name} can be set once {remedy}")))
     }
 
     /// Returns whether any node has reported that it runs the registry.

@@ -1,6 +1,8 @@
 use corelog_base::{MirrorRole, MirrorTarget, OffsetNumbering, PartitionIndex};
 
 use super::*;
+use crate::config::MAINTENANCE_ENABLE;
+use crate::config::schema_validation::{KEY_VALIDATION, VALUE_VALIDATION};
 use crate::testing::{apply, cluster, create, id, set, spec, voter};
 use crate::{
     ClusterId, ConfigResource, MirrorRequest, ObservedState, REGISTRY_ID_FLOOR, SurvivingReplica,
@@ -196,11 +198,12 @@ fn settings_that_the_previous_release_would_not_enforce_wait_for_the_upgrade() {
         (&topic, set(VALUE_VALIDATION, "true")),
         (&topic, set(KEY_VALIDATION, "false")),
         (&ConfigResource::Brokers, set(REGISTRY_VERSION_ACL, "alter")),
+        (&ConfigResource::Broker(NodeId(0)), set(MAINTENANCE_ENABLE, "true")),
     ] {
         let (mut image, changes) = (cluster_with_registry(), [change]);
         assert!(plan_configs(&image, resource, &changes, false).is_ok());
 
-        let level = LEVEL_OF_FULL_REGISTRY - 1;
+        let level = crate::FEATURE_LEVEL_MIN;
         let _ = image.apply(&MetadataRecord::Feature { name: crate::LEVEL_FEATURE.into(), level });
         let refusal = plan_configs(&image, resource, &changes, false).unwrap_err();
         assert!(refusal.to_string().contains("finalize"), "{refusal}");

@@ -111,6 +111,7 @@ impl MetadataImage {
         image.next_producer = snapshot.next_producer;
 
         image.policy = snapshot.policy.clone();
+        image.update_machines();
         image.tier = Arc::new(snapshot.tier.clone());
 
         *self = image;

@@ -8,13 +8,18 @@ use corelog_base::{CollectTree, NodeId, SettingUnit};
 use super::pairs::{check_mirror_compaction, record_chosen_settings};
 use super::pins::plan_unpin;
 use super::tier_configs::prepare_changed_tiering;
+use crate::config::schema_validation::{
+    KEY_STRATEGY, KEY_VALIDATION, VALUE_STRATEGY, VALUE_VALIDATION,
+};
 use crate::config::{
     BALANCE_ENABLE, CLUSTER_ONLY_CONFIGS, CORDONED_LOG_DIRS, ConfigAccess, ConfigDefinition,
-    ConfigLayers, ConfigType, Contradiction, DEAD_LETTER_TOPIC, REGISTRY_ID_FLOOR,
-    broker_definition, find_group_definition, find_topic_definition, group_definitions,
-    nearest_name,
+    ConfigLayers, ConfigType, Contradiction, DEAD_LETTER_TOPIC, MAINTENANCE_ENABLE,
+    REGISTRY_ID_FLOOR, REGISTRY_VERSION_ACL, broker_definition, find_group_definition,
+    find_topic_definition, group_definitions, nearest_name,
 };
-use crate::record::{ConfigScope, ConfigsChanged, MetadataRecord};
+use crate::record::{
+    ConfigScope, ConfigsChanged, LEVEL_OF_FULL_REGISTRY, LEVEL_OF_MAINTENANCE, MetadataRecord,
+};
 use crate::{Durability, Error, ErrorKind, MetadataImage, broker_definitions, topic_definitions};
 
 /// The topic, broker or group that a configuration belongs to.
@@ -214,7 +219,7 @@ pub(super) fn plan_config_records(
     for (name, value) in &changes {
         check_value_in_context(&target.scope, name, value.as_deref().unwrap_or(""))?;
         if let Some(value) = value {
-            image.check_registry_config(name, value)?;
+            check_enforceable(image, name, value)?;
         }
     }
 
@@ -244,6 +249,33 @@ pub(super) fn require_disk_durability(
     Err(Error::new(ErrorKind::InvalidConfig, message))
 }
 
+/// Checks that the cluster can enforce a config's value. A node of the previous release would
+/// ignore a new config, and no topic can validate schemas without a registry.
+pub(super) fn check_enforceable(
+    image: &MetadataImage,
+    name: &str,
+    value: &str,
+) -> Result<(), Error> {
+    let level = match name {
+        KEY_VALIDATION | KEY_STRATEGY | VALUE_VALIDATION | VALUE_STRATEGY
+        | REGISTRY_VERSION_ACL => LEVEL_OF_FULL_REGISTRY,
+        MAINTENANCE_ENABLE => LEVEL_OF_MAINTENANCE,
+        _ => return Ok(()),
+    };
+
+    let condition = if image.feature_level() < level {
+        "the upgrade from version 0.6 is finalized: run `corelog cluster upgrade finalize`"
+    } else if matches!((name, value), (KEY_VALIDATION | VALUE_VALIDATION, "true"))
+        && !image.has_registry()
+    {
+        "a node runs the schema registry: set registry.listen. If another registry has written \
+         _schemas, register a schema at this one first"
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(ErrorKind::InvalidConfig, format!("{name} can be set once {condition}")))
+}
+
 /// Checks the rules for a value that its definition can't express.
 fn check_value_in_context(scope: &ConfigScope, name: &str, value: &str) -> Result<(), Error> {
     let (kind, message) = match name {
@@ -254,7 +286,7 @@ fn check_value_in_context(scope: &ConfigScope, name: &str, value: &str) -> Resul
         _ if CLUSTER_ONLY_CONFIGS.contains(&name) && *scope != ConfigScope::AllBrokers => {
             (ErrorKind::InvalidRequest, "is set for the whole cluster: name no broker")
         }
-        CORDONED_LOG_DIRS if *scope == ConfigScope::AllBrokers => {
+        CORDONED_LOG_DIRS | MAINTENANCE_ENABLE if *scope == ConfigScope::AllBrokers => {
             (ErrorKind::InvalidRequest, "is set for one broker: name it")
         }
         CORDONED_LOG_DIRS if split_list(value).count() > 1 => {

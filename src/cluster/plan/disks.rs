@@ -82,9 +82,9 @@ fn shed_replicas(
             .filter(|to| !nodes.contains(to))
             .filter_map(|to| {
                 let more_bytes = space.replica_bytes(partition.group, to);
-                let keeps_racks =
-                    image.rack_mates(to, &rest) <= image.rack_mates(candidate.from, &rest);
-                let fits = keeps_racks && space.has_spare_capacity(to, more_bytes);
+                let keeps_spread =
+                    image.neighbours(to, &rest) <= image.neighbours(candidate.from, &rest);
+                let fits = keeps_spread && space.has_spare_capacity(to, more_bytes);
                 (fits && accepts(layout, &candidate, to)).then(|| (space.usage(to, more_bytes), to))
             });
 

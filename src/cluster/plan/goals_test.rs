@@ -207,6 +207,68 @@ fn racks_are_restored_after_a_drain_and_after_a_restart() {
     assert_eq!(partitions_sharing_a_rack(&world), 0);
 }
 
+const TWO_DRIVES_EACH: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
+
+fn majorities_on_one_machine(world: &ModelCluster) -> usize {
+    let groups =
+        world.partitions().map(|partition| partition.target_nodes()).chain([world.voters()]);
+    groups.filter(|nodes| world.image.machine_with_majority(nodes).is_some()).count()
+}
+
+#[test]
+fn replicas_and_voters_move_apart_once_the_upgrade_is_finalized() {
+    let mut world = ModelCluster::new(&[""; 6]);
+    world.add_topic("old", 60, 3, 0);
+    let level = |level| MetadataRecord::Feature { name: crate::LEVEL_FEATURE.into(), level };
+    world.apply(&[level(crate::LEVEL_OF_MACHINES - 1)]);
+    world.set_machines(&["a", "a", "a", "b", "b", "c"]);
+
+    let count = majorities_on_one_machine(&world);
+    assert!(count > 20 && world.image.machine_with_majority(&world.voters()).is_some());
+    assert_eq!(crate::plan_maintenance(&world.image, &world.observed), []);
+
+    world.apply(&[level(crate::LEVEL_OF_MACHINES)]);
+    world.run_until_idle();
+    assert_eq!(majorities_on_one_machine(&world), 0);
+}
+
+#[test]
+fn a_new_partition_waits_for_a_machine_that_is_away_but_not_for_a_lost_one() {
+    let mut world = ModelCluster::new(&[""; 6]);
+    world.set_machines(&TWO_DRIVES_EACH);
+    world.run_until_idle();
+    world.add_topic("healthy", 30, 3, 0);
+
+    world.observed.unreachable.extend([NodeId(4), NodeId(5)]);
+    world.add_topic("away", 30, 3, 0);
+    world.add_topic("pair", 30, 2, 0);
+    assert_eq!(majorities_on_one_machine(&world), 0);
+    assert!(
+        world.partitions().skip(30).all(|p| world.observed.reaches_majority(&p.replica_nodes()))
+    );
+
+    world.observed.lost.extend([NodeId(4), NodeId(5)]);
+    world.add_topic("lost", 30, 3, 0);
+    assert_eq!(majorities_on_one_machine(&world), 30);
+
+    world.observed.unreachable.clear();
+    world.observed.lost.clear();
+    world.run_until_idle();
+    assert_eq!(majorities_on_one_machine(&world), 0);
+}
+
+#[test]
+fn nodes_of_one_machine_are_placed_like_those_of_unknown_ones() {
+    let placements = [&["laptop"; 4][..], &[]].map(|machines| {
+        let mut world = ModelCluster::new(&[""; 4]);
+        world.set_machines(machines);
+        world.add_topic("t", 40, 3, 0);
+        world.run_until_idle();
+        (Vec::from_iter(world.partitions().map(|p| p.target_nodes())), world.voters())
+    });
+    assert_eq!(placements[0], placements[1]);
+}
+
 #[test]
 fn no_rack_gets_the_majority_of_the_controller_quorum() {
     let mut world = ModelCluster::new(&["a", "b", "c", "a", "a"]);

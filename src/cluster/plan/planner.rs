@@ -6,7 +6,7 @@
 //!    (`quorum`, `redirect`).
 //! 2. Operators' requests: drained nodes are empty, and internal topics have their replication
 //!    factor (`drain`, `replication`).
-//! 3. Racks: each partition is spread over as many racks as possible (`racks`).
+//! 3. Spread: each partition is in as many racks and machines as possible (`spread`).
 //! 4. Free space: no disk is short of space (`disks`).
 //! 5. Bytes: no disk is much fuller than the mean (`disks`).
 //! 6. Replicas: no node has far fewer replicas than its share by cores (`replica_counts`).
@@ -22,7 +22,7 @@
 use corelog_base::GroupId;
 
 use super::layout::{PlanOrigin, PlannedLayout};
-use super::{disks, drain, leaders, membership, racks, redirect, replica_counts, replication};
+use super::{disks, drain, leaders, membership, redirect, replica_counts, replication, spread};
 use crate::record::{MetadataRecord, MoveReason, PartitionMove, PartitionRegistration};
 use crate::{MetadataImage, ObservedState, TopicImage};
 
@@ -35,7 +35,7 @@ const GOAL_STEPS: [fn(&mut PlannedLayout<'_>); 8] = [
     redirect::redirect_stuck_moves,
     drain::empty_drained_nodes,
     replication::grow_internal_topics,
-    racks::spread_over_racks,
+    spread::spread_replicas,
     disks::relieve_short_disks,
     disks::balance_disk_usage,
     replica_counts::balance_replica_counts,

@@ -1,10 +1,11 @@
 //! Chooses the controller quorum: three or five nodes if there are enough, preferring live nodes
-//! and then different racks.
+//! and then different racks and machines.
 
 use std::cmp::Reverse;
 
 use corelog_base::{ColdSort, GroupId, NodeId, RaftMember};
 
+use crate::placement_rank::Neighbours;
 use crate::record::NodeState;
 use crate::{MetadataImage, ObservedState};
 
@@ -81,25 +82,31 @@ fn best_quorum(
     })
 }
 
-/// Returns whether the quorum survives the loss of any one rack, and how many more nodes it can
-/// lose.
+/// Returns whether the quorum survives the loss of any one rack, whether it survives that of any one
+/// machine, and how many more nodes it can lose.
 ///
 /// In this order, three voters in three racks rank above five of which three share a rack.
 fn fault_tolerance(
     image: &MetadataImage,
     voters: &[RaftMember],
     is_alive: &dyn Fn(NodeId) -> bool,
-) -> (bool, i64) {
+) -> (bool, bool, i64) {
     let mut living = nodes_of(voters);
     living.retain(|node| is_alive(*node));
     let majority = voters.len() / 2 + 1;
-    let rack_sizes = living.iter().map(|n| 1 + image.rack_mates(*n, &living));
-    let survives_rack = living.len() - rack_sizes.max().unwrap_or(0) >= majority;
-    (survives_rack, living.len() as i64 - majority as i64)
+    let survives = |count_neighbours: fn(Neighbours) -> usize| {
+        let sizes = living
+            .iter()
+            .map(|node| 1 + count_neighbours(image.neighbours_for_moves(*node, &living)));
+        living.len() - sizes.max().unwrap_or(0) >= majority
+    };
+
+    let spare_count = living.len() as i64 - majority as i64;
+    (survives(|near| near.in_rack), survives(|near| near.on_machine), spare_count)
 }
 
-/// Picks `size` voters, preferring nodes that are alive, not drained, and in different racks. A
-/// current voter wins a tie.
+/// Picks `size` voters, preferring nodes that are alive, not drained, and in different racks and
+/// machines. A current voter wins a tie.
 fn pick_voters(
     image: &MetadataImage,
     candidates: &[RaftMember],
@@ -114,7 +121,7 @@ fn pick_voters(
             (
                 Reverse(is_alive(member.node)),
                 image.is_drained(member.node),
-                image.rack_mates(member.node, &chosen_nodes),
+                image.neighbours_for_moves(member.node, &chosen_nodes),
                 Reverse(image.voters().contains(member)),
                 member.node,
             )

@@ -142,7 +142,7 @@ fn choose_donor(
         let cores = image.node(**from).map_or(1, |node| node.cores.max(1));
         let remaining = u64::from(layout.load_of(**from).replicas).saturating_sub(1);
         remaining * u64::from(to.cores) >= (u64::from(recipient.replicas) + 1) * u64::from(cores)
-            && image.rack_mates(to.id, &rest) <= image.rack_mates(**from, &rest)
+            && image.neighbours(to.id, &rest) <= image.neighbours(**from, &rest)
     };
 
     let donors = nodes.iter().enumerate().filter(can_give);

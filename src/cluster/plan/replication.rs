@@ -156,9 +156,9 @@ fn shrunk_target(
             let is_out_of_sync = !is_new && !observed.is_in_sync(partition.group, *node);
             let is_unfit = (!observed.is_reachable(*node), is_out_of_sync);
             let fill = layout.space().fill_after_moves(*node);
-            let in_same_rack = image.rack_mates(*node, &nodes);
+            let neighbours = image.neighbours(*node, &nodes);
             // On a tie the last replica is dropped, so the preferred leader stays.
-            (is_unfit, image.is_drained(*node), in_same_rack, is_new, fill, position)
+            (is_unfit, image.is_drained(*node), neighbours, is_new, fill, position)
         });
 
         let (.., position) = ranked.max().expect("there are more nodes than the factor");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use corelog_base::{ColdSort, CollectTree, NodeId, PartitionIndex, RaftMember, TopicId};
 
-use super::configs::{check_contradictions, parse_topic_config};
+use super::configs::{check_contradictions, check_enforceable, parse_topic_config};
 use super::moves::move_record;
 use super::pairs::exclude_deleted_topic;
 use super::tier_configs::prepare_new_tiering;
@@ -160,7 +160,7 @@ pub fn plan_create_topic(
     let mut configs = std::collections::BTreeMap::new();
     for (name, value) in &spec.configs {
         let (definition, value) = parse_topic_config(name, value.as_deref())?;
-        image.check_registry_config(definition.name, &value)?;
+        check_enforceable(image, definition.name, &value)?;
         if configs.insert(definition.name.to_string(), value).is_some() {
             let message = format!("configuration {name} is given twice");
             return Err(Error::new(ErrorKind::InvalidRequest, message));

@@ -68,6 +68,15 @@ impl ModelCluster {
         NodeId(n)
     }
 
+    /// Lets the nodes from 0 on report these machines.
+    pub(super) fn set_machines(&mut self, machines: &[&str]) {
+        for (node, machine) in (0..).map(NodeId).zip(machines) {
+            let report = self.image.machine_report(node, Some(machine));
+            let records = report.map(|report| crate::plan_policy(&self.image, &report, 0).unwrap());
+            self.apply(&records.unwrap_or_default());
+        }
+    }
+
     /// Updates each node's disk report.
     pub(super) fn report_disks(&mut self) {
         for (node, capacity_bytes) in self.capacities.clone() {

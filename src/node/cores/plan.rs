@@ -56,6 +56,8 @@ pub(crate) struct NodePlan {
     pub(crate) listener_options: corelog_front::ListenerOptions,
     /// The handler of cluster status requests. `None` where no housekeeping thread runs.
     pub(crate) status: Option<corelog_admin::StatusService>,
+    /// The name of this node's machine. `None` if it is unknown.
+    pub(crate) machine: Option<String>,
     /// The schema registry. `None` if it is off.
     pub(crate) registry: Option<corelog_registry::Registry>,
     pub(crate) tls: TlsListeners,

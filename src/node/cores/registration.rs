@@ -14,6 +14,9 @@ use crate::cores::plan::NodePlan;
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to register.
 const REGISTER_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long one report of this node's machine may take, and the pause before the next.
+const MACHINE_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const MACHINE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often a starting node checks whether it follows a controller that raises no feature level.
 const RAISE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -61,6 +64,11 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
         plan.voters.iter().chain(image.voters()).all(|voter| voter.node == plan.node.id)
     });
 
+    // A new node would count as a machine of its own until its report, and attract replicas.
+    if broker.image(|image| image.cluster_id().is_some() && image.node(plan.node.id).is_none()) {
+        try_report_machine(broker, plan.machine.as_deref()).await;
+    }
+
     let result = loop {
         match broker.admin(request.clone(), REGISTER_TIMEOUT).await {
             Err(error @ (BrokerError::TimedOut | BrokerError::NotController { .. }))
@@ -80,6 +88,25 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
         // A controller of the previous release forms a cluster at a lower level.
         None => check_raised(broker),
     }
+}
+
+/// Makes the metadata name this node's machine, in the background. No start waits for it, because a
+/// full disk may keep the controller from writing.
+pub(super) fn spawn_machine_report(broker: &Broker, plan: &NodePlan) {
+    let (task_broker, name) = (broker.clone(), plan.machine.clone());
+    broker.runtime().spawn(async move {
+        while !try_report_machine(&task_broker, name.as_deref()).await {
+            task_broker.runtime().sleep(MACHINE_RETRY_DELAY).await;
+        }
+    });
+}
+
+/// Reports this node's machine once. Returns whether the metadata has it now.
+async fn try_report_machine(broker: &Broker, name: Option<&str>) -> bool {
+    let Some(report) = broker.image(|image| image.machine_report(broker.node(), name)) else {
+        return true;
+    };
+    broker.change_policy(report, MACHINE_REPORT_TIMEOUT).await.iter().all(Result::is_ok)
 }
 
 /// Returns whether the committed metadata has removed this node from its voters and learners.

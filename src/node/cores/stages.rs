@@ -29,7 +29,9 @@ use corelog_tier::BucketConnector;
 
 use crate::cores::copy_report::{report_copy, spawn_witness};
 use crate::cores::plan::NodePlan;
-use crate::cores::registration::{is_removed_from_metadata, register_node, wait_until_ready};
+use crate::cores::registration::{
+    is_removed_from_metadata, register_node, spawn_machine_report, wait_until_ready,
+};
 
 /// How long core 0 waits for the membership monitor to stop a node that was removed during startup.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -417,6 +419,7 @@ async fn finish_start(
         }
         registered?;
 
+        spawn_machine_report(broker, plan);
         spawn_metadata_link_tasks(broker, &plan.metadata_link);
         plan.enforcement.start(broker, &plan.logins).await?;
         plan.logins.spawn_http_user_sync(broker, plan.listener_options.access.audit());

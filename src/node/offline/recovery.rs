@@ -53,8 +53,8 @@ pub struct RecoveryReport {
 /// Without lost nodes, nothing is changed. `rt` must be the runtime of a core.
 ///
 /// # Errors
-/// If the lost nodes don't match the members, one of them still runs, a tiered partition would
-/// start empty without consent, or the disk fails or is too full. An interrupted recovery can be
+/// If the lost nodes don't match the members, one of them still runs, a partition that the bucket or
+/// this machine has would start empty without consent, or the disk fails or is too full. An interrupted recovery can be
 /// repeated.
 pub fn recover<'a>(
     rt: &'a Runtime,
@@ -107,6 +107,9 @@ async fn list_or_recover(
         if !consent.allows_empty_start {
             check_no_tiered_partition_starts_empty(&partitions)?;
         }
+        if !consent.leaves_other_directories {
+            check_no_partition_is_only_in_other_directory(&partitions)?;
+        }
         check_free_space(rt, dir, logs.unsettled_bytes, &placement).await?;
         // Save the new id before any log changes. It blocks a start, and a repeated recovery reuses
         // it.
@@ -146,6 +149,26 @@ fn check_no_tiered_partition_starts_empty(
          Without --lost, this command lists all such topics, and the 'corelog tier restore' commands for their \
          records. Pass --start-empty, and run those once the node has started",
         first.topic, first.partition
+    )))
+}
+
+/// Checks that no partition would start empty although this machine has its records.
+fn check_no_partition_is_only_in_other_directory(
+    partitions: &[RecoverablePartition],
+) -> Result<(), Error> {
+    let mut elsewhere =
+        partitions.iter().filter(|partition| partition.is_only_in_other_directory());
+    let Some(first) = elsewhere.next() else {
+        return Ok(());
+    };
+
+    Err(Error::new(format!(
+        "nothing was changed: {}:{} and {} more would start empty, although the directories of other nodes on this \
+         machine have them. Without --lost, this command lists them all. Pass --only-this-directory to go on. \
+         The other directories stay as they are, so their records can be copied later",
+        first.topic,
+        first.partition,
+        elsewhere.count()
     )))
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn fields(message: &impl Debug) -> Vec<(String, String)> {
         "corelog_health: ",
         "corelog_findings: ",
         "corelog_may_stop: ",
+        "corelog_may_stop_all: ",
         "corelog_status: ",
         "corelog_verdict: ",
         "corelog_obstacles: ",

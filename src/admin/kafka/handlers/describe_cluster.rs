@@ -1,5 +1,7 @@
 //! DescribeCluster, with the extensions for `corelog top`, `cluster health` and `cluster may-stop`.
 
+use std::collections::BTreeSet;
+
 use corelog_base::NodeId;
 use corelog_broker::{HealthVerdict, OutOfSyncReplica, StopVerdict};
 use corelog_cluster::{AclOperation, MetadataImage, NodeState, ResourceType};
@@ -82,28 +84,34 @@ pub(in super::super) async fn handle(call: &KafkaCall) -> Result<Reply, Malforme
     }))
 }
 
-/// Checks the cluster's health if the request selects that, and otherwise whether the node that it
+/// Checks the cluster's health if the request selects that, and otherwise whether the nodes that it
 /// names may stop. Returns at most one verdict.
 async fn requested_verdicts(
     call: &KafkaCall,
-    request: &DescribeClusterRequest,
+    request: &DescribeClusterRequest<'_>,
 ) -> (Option<HealthVerdict>, Option<StopVerdict>) {
     if request.corelog_health {
         (Some(cluster_health(call).await), None)
     } else {
-        let node = NodeId(request.corelog_may_stop);
-        (None, check_may_stop(call, node).await)
+        (None, check_may_stop(call, &stopping_nodes(request)).await)
     }
+}
+
+/// Returns the nodes for which the request checks a stop, each once.
+fn stopping_nodes(request: &DescribeClusterRequest<'_>) -> Vec<NodeId> {
+    let ids = request.corelog_may_stop_all.iter().chain([request.corelog_may_stop]);
+    BTreeSet::from_iter(ids.filter(|id| *id >= 0)).into_iter().map(NodeId).collect()
 }
 
 /// Checks the ACLs and the endpoint type. Every client may list the brokers, so only corelog's
 /// extensions need an ACL.
 fn check_request(
     call: &KafkaCall,
-    request: &DescribeClusterRequest,
+    request: &DescribeClusterRequest<'_>,
     endpoint_type: i8,
 ) -> Result<(), ApiError> {
-    if request.corelog_health || request.corelog_may_stop >= 0 || request.corelog_status != 0 {
+    if request.corelog_health || !stopping_nodes(request).is_empty() || request.corelog_status != 0
+    {
         call.authorizer().authorize_cluster()?;
     }
     endpoint_type_error(endpoint_type)
@@ -162,14 +170,16 @@ fn may_describe_topic(call: &KafkaCall, image: &MetadataImage, topic: &str) -> b
     )
 }
 
-/// Checks whether `node` can be stopped safely. Returns `None` if there is no such node.
-async fn check_may_stop(call: &KafkaCall, node: NodeId) -> Option<StopVerdict> {
+/// Checks whether `nodes` can be stopped safely. Returns `None` if there is none, or one is unknown.
+async fn check_may_stop(call: &KafkaCall, nodes: &[NodeId]) -> Option<StopVerdict> {
     let broker = &call.context.broker;
-    if broker.image(|image| image.node(node).is_none()) {
+    if nodes.is_empty()
+        || broker.image(|image| nodes.iter().any(|node| image.node(*node).is_none()))
+    {
         return None;
     }
 
-    Some(broker.may_stop(node, &|image, topic| may_describe_topic(call, image, topic)).await)
+    Some(broker.may_stop(nodes, &|image, topic| may_describe_topic(call, image, topic)).await)
 }
 
 /// Converts a summary of health findings for the response.

@@ -521,7 +521,7 @@ fn preferred_election_error(leader: Option<NodeId>, preferred: NodeId) -> ApiErr
         Some(leader) if leader == preferred => election_not_needed("the preferred replica leads"),
         _ => ApiError::new(
             ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-            "the preferred replica is out of sync, can't be reached, or didn't take over in time",
+            "the preferred replica is out of sync, in maintenance, can't be reached, or didn't take over in time",
         ),
     }
 }

@@ -7,7 +7,7 @@ message! {
     request DescribeCluster => DescribeClusterResponse<'a>;
 
     /// Requests the cluster's id, controller and brokers.
-    DescribeClusterRequest {
+    DescribeClusterRequest<'a> {
         include_cluster_authorized_operations: bool [0..],
         /// The endpoints to list: 1 brokers, 2 controllers.
         endpoint_type: i8 [1..] = 1,
@@ -21,6 +21,9 @@ message! {
             10_001: corelog_findings: bool [0..],
             /// The node for which to check whether it may be stopped, or -1.
             10_002: corelog_may_stop: i32 [0..] = -1,
+            /// The nodes for which to check whether they may be stopped together, in place of one.
+            /// A broker of 0.6 ignores them, and gives no verdict.
+            10_003: corelog_may_stop_all: Array<'a, i32> [0..],
             /// The parts of the status to include: 1 hints, 2 also metrics, 3 also findings.
             10_100: corelog_status: i8 [0..],
         }

@@ -12,6 +12,7 @@ mod large_batches;
 mod large_server;
 mod lost_journals;
 mod lost_tails;
+mod maintenance;
 mod offset_jumps;
 mod offsets;
 mod preferred_leaders;
