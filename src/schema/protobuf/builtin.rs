@@ -1,6 +1,16 @@
 //! The files that clients import without registering them, apart from `google/protobuf/*`, which
 //! `prost-reflect` has. They declare only names, numbers and types.
 
+use std::ops::Range;
+
+use prost_reflect::FileDescriptor;
+use prost_reflect::prost::Message;
+use prost_reflect::prost_types::descriptor_proto::ExtensionRange;
+
+/// The numbers with which languages and tools extend `FeatureSet`. `prost-reflect` has an older
+/// list, which lacks Go's 1002.
+const FEATURE_NUMBERS: Range<i32> = 1000..10_001;
+
 /// The file that declares Confluent's options.
 pub(super) const META_FILE: &str = "confluent/meta.proto";
 
@@ -9,6 +19,18 @@ pub(super) fn builtin_source(name: &str) -> Option<String> {
     let (_, declarations) = BUILTIN_FILES.iter().find(|file| file.0 == name)?;
     let package = name.rsplit_once('/')?.0.replace('/', ".");
     Some(format!("syntax = 'proto3'; package {package}; {declarations}"))
+}
+
+/// Returns the descriptor of a file in `google/protobuf/`.
+pub(super) fn encode_standard_file(file: &FileDescriptor) -> Vec<u8> {
+    let mut proto = file.file_descriptor_proto().clone();
+    if let Some(features) = proto.message_type.iter_mut().find(|one| one.name() == "FeatureSet") {
+        let Range { start, end } = FEATURE_NUMBERS;
+        features.extension_range =
+            vec![ExtensionRange { start: Some(start), end: Some(end), options: None }];
+        features.reserved_range.retain(|range| range.end() <= start);
+    }
+    proto.encode_to_vec()
 }
 
 /// Each file's name and declarations.

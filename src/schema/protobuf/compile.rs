@@ -6,7 +6,7 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, FileDescriptor};
 
-use super::builtin::{META_FILE, builtin_source};
+use super::builtin::{META_FILE, builtin_source, encode_standard_file};
 use super::dialect::apply_features;
 use super::file::{ImportKind, ParsedFile, encode_body};
 use crate::{Import, SchemaError};
@@ -161,7 +161,7 @@ impl<'a> Compiler<'a> {
     /// and the JSON mapping depend on them.
     fn parse_import(&self, name: &str) -> Option<Result<ParsedFile, SchemaError>> {
         if let Some(standard) = DescriptorPool::global().get_file_by_name(name) {
-            return Some(ParsedFile::from_descriptor(&standard.encode_to_vec()));
+            return Some(ParsedFile::from_descriptor(&encode_standard_file(&standard)));
         }
         if let Some(text) = self.references.get(name) {
             return Some(ParsedFile::parse(text));

@@ -4,7 +4,7 @@ use base64::prelude::BASE64_STANDARD;
 use super::codec_test::codec;
 use super::dialect::{Dialect, EDITION_FIELD};
 use super::print_descriptor;
-use super::schema_test::{decode, normal_form, parse, serialize, source};
+use super::schema_test::{decode, normal_form, parse, refusal, serialize, source};
 use super::wire::find_varint;
 
 /// The number of the edition 2023 in descriptors.
@@ -72,4 +72,30 @@ fn features_count_for_compatibility() {
         let importer = |file| parse("import 'i'; message N { optional M m = 1; }", &[("i", file)]);
         assert_eq!(importer(&new).reasons_against_reading(&importer(&old)), reasons);
     }
+}
+
+#[test]
+fn an_edition_may_turn_off_the_validation_of_utf8() {
+    // The file's options, with the features in their field 50, and in those the field 4 set to 3.
+    let options = vec![0x42, 5, 0x92, 0x03, 2, 0x20, 3];
+    let syntax = Dialect::Edition(EDITION_2023).encode_hidden_syntax();
+    let descriptor = BASE64_STANDARD.encode([options, syntax].concat());
+
+    let text = "syntax = \"proto2\";\noption features = { utf8_validation: NONE };\n";
+    assert_eq!(print_descriptor(&source(&descriptor, &[])).unwrap(), text);
+    assert_eq!(normal_form(&descriptor), normal_form(text));
+}
+
+#[test]
+fn a_language_may_declare_features_of_its_own() {
+    let text = |number| {
+        format!(
+            "import 'google/protobuf/descriptor.proto'; message Features {{}}
+            extend google.protobuf.FeatureSet {{ optional Features own = {number}; }}"
+        )
+    };
+    for number in [1000, 1002, 9995, 10_000] {
+        assert_eq!(normal_form(&serialize(&text(number))), normal_form(&text(number)));
+    }
+    assert!(refusal(&text(998), &[]).contains("as an extension number"));
 }

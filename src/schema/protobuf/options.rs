@@ -16,6 +16,11 @@ const DROPPED_OPTIONS: [&str; 7] = [
     "weak",
 ];
 
+/// The enum of the feature `utf8_validation`.
+const UTF8_VALIDATION_ENUM: &str = "google.protobuf.FeatureSet.Utf8Validation";
+/// The number of its value `NONE`. `prost-reflect` has the number from before the edition 2023.
+const NO_UTF8_VALIDATION: i32 = 3;
+
 /// The printer of the options in one file.
 pub(super) struct OptionPrinter {
     style: PrintStyle,
@@ -66,6 +71,11 @@ impl OptionPrinter {
             Value::String(text) => quote(text),
             Value::Bytes(bytes) => {
                 format!("\"{}\"", bytes.iter().copied().map(escape).collect::<String>())
+            }
+            Value::EnumNumber(NO_UTF8_VALIDATION)
+                if kind.as_enum().is_some_and(|one| one.full_name() == UTF8_VALIDATION_ENUM) =>
+            {
+                "NONE".to_owned()
             }
             Value::EnumNumber(number) => kind
                 .as_enum()
