@@ -8,6 +8,7 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
 
 use super::dialect::{Dialect, EDITION_FIELD, SYNTAX_FIELD};
+use super::json_names::separate_encoded_json_names;
 use super::message_order::{CompilerOrders, order_messages_as_in_text};
 use super::source::parse_source;
 use super::tokens::split_tokens;
@@ -84,11 +85,12 @@ impl ParsedFile {
 
         let mut removed = [&HEADER_FIELDS[..], &[SOURCE_INFO_FIELD, EDITION_FIELD]].concat();
         removed.extend(dialect.is_hidden().then_some(SYNTAX_FIELD));
+        let body = separate_encoded_json_names(remove_fields(bytes, &removed)?, &file)?;
         Ok(Self {
             imports: list_imports(&file),
             name: file.name,
             dialect,
-            body: remove_fields(bytes, &removed)?,
+            body,
             with_options: None,
             has_features: dialect.is_hidden(),
             compiler_orders: CompilerOrders::new(),

@@ -13,6 +13,7 @@ mod encode;
 mod exactness;
 mod file;
 mod json_mapping;
+mod json_names;
 mod json_writer;
 mod message_order;
 mod names;

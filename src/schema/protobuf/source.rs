@@ -3,11 +3,11 @@
 //! Connect's converter makes a package of a table's name, and a field of each column's name. It
 //! uses no compiler, so `shop-db.public.2024_orders` and `id` beside `ID` reach the registry.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
-use super::names::default_json_name;
+use super::json_names::separate_json_names;
 use super::tokens::{is_in_word, split_tokens};
 use crate::SchemaError;
 
@@ -106,24 +106,6 @@ fn restore_package(file: &mut FileDescriptorProto, package: &str) {
     for method in file.service.iter_mut().flat_map(|service| &mut service.method) {
         restore(&mut method.input_type);
         restore(&mut method.output_type);
-    }
-}
-
-/// Lets fields whose default names in JSON are equal, as those of `user_id` and `userId`, use their
-/// own names there.
-fn separate_json_names(message: &mut DescriptorProto) {
-    let mut counts: HashMap<String, usize> = HashMap::new();
-    for field in &message.field {
-        let name = field.json_name.clone().unwrap_or_else(|| default_json_name(field.name()));
-        *counts.entry(name).or_default() += 1;
-    }
-
-    for field in &mut message.field {
-        let default = default_json_name(field.name());
-        let has_default = field.json_name.as_ref().is_none_or(|name| *name == default);
-        if has_default && counts.get(&default).is_some_and(|count| *count > 1) {
-            field.json_name = field.name.clone();
-        }
     }
 }
 

@@ -1,9 +1,11 @@
 //! Source that no compiler accepts, and that Confluent's registry does.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 
 use super::codec_test::{codec, decode as decode_record};
-use super::schema_test::{decode, normal_form, parse, refusal, serialize, source};
+use super::schema_test::{decode, edit, normal_form, parse, refusal, serialize, source};
 use super::{ProtobufSchema, print_descriptor};
 use crate::Strictness;
 
@@ -112,4 +114,22 @@ fn a_single_number_for_extensions_may_have_options() {
 
     let list = |field| normal_form(&format!("option (o) = {{ extensions{field} [1] }};"));
     assert_eq!(list(":"), list(""));
+}
+
+#[test]
+fn fields_of_a_descriptor_may_have_one_name_in_json() {
+    let text = "message M { message N { optional int32 user_id = 1; optional int32 userId = 2; } }";
+    for json_name in [None, Some("userId".to_owned())] {
+        let descriptor = edit(text, |file| {
+            for field in &mut file.message_type[0].nested_type[0].field {
+                field.json_name.clone_from(&json_name);
+            }
+        });
+        assert_eq!(normal_form(&descriptor), normal_form(text));
+
+        // The file's option 1000, which nothing declares, must survive.
+        let bytes = BASE64_STANDARD.decode(descriptor).unwrap();
+        let with_option = BASE64_STANDARD.encode([&bytes[..], &[0x42, 3, 0xc0, 0x3e, 1]].concat());
+        assert_ne!(normal_form(&with_option), normal_form(text));
+    }
 }
