@@ -17,6 +17,7 @@ mod json_names;
 mod json_writer;
 mod message_order;
 mod names;
+mod option_values;
 mod options;
 mod print;
 mod schema;

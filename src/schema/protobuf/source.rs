@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
 use super::json_names::separate_json_names;
+use super::option_values::{respell_constants, split_lists};
 use super::tokens::{is_in_word, split_tokens};
 use crate::SchemaError;
 
@@ -21,7 +22,8 @@ const PACKAGE_PLACEHOLDER: &str = "__package__";
 pub(super) fn parse_source(text: &str) -> Result<FileDescriptorProto, SchemaError> {
     let text = text.trim_start_matches('\u{feff}');
     let package = find_irregular_package(text);
-    let parsed = protox::file::File::from_source("", &respell(text, package));
+    let respelled = respell_constants(&split_lists(&respell(text, package))?);
+    let parsed = protox::file::File::from_source("", &respelled);
     let mut file = FileDescriptorProto::from(parsed.map_err(describe_syntax_error)?);
     if text.len() > LOCATED_SOURCE_BYTES_MAX {
         file.source_code_info = None;

@@ -4,7 +4,7 @@
 //! imports the file that declares its own. No option but the essential ones changes a record.
 
 use prost_reflect::prost_types::{FileDescriptorProto, UninterpretedOption};
-use prost_reflect::{DescriptorPool, ExtensionDescriptor, FileDescriptor};
+use prost_reflect::{DescriptorPool, ExtensionDescriptor, FileDescriptor, Kind};
 
 use super::builtin::META_FILE;
 use super::compile::Compiler;
@@ -105,7 +105,37 @@ impl OptionResolver<'_, '_> {
             self.compiler.import(extension.parent_file().name())?;
         }
         first.name_part = format!(".{}", extension.full_name());
+        interpret_special_float(option, &extension);
+        if let Some(value) = &mut option.aggregate_value {
+            *value = self.qualify_extensions(value, owner)?;
+        }
         Ok(true)
+    }
+
+    /// Returns an option's value with the full name in each `[extension]`. `prost-reflect` knows
+    /// no scopes there.
+    fn qualify_extensions(&mut self, value: &str, owner: &str) -> Result<String, SchemaError> {
+        let mut output = String::new();
+        let mut copied_bytes = 0;
+        let mut name_start = None;
+        let mut previous_token = "";
+
+        for (position, token) in split_tokens(value) {
+            if token == "[" {
+                // After a colon, the bracket begins a list.
+                name_start = (previous_token != ":").then_some(position + 1);
+            } else if token == "]"
+                && let Some(start) = name_start.take()
+                && let name = value[start..position].replace(char::is_whitespace, "")
+                && self.plain.parent_pool().get_extension_by_name(&name).is_none()
+                && let Some(extension) = self.find_extension(&name, owner)?
+            {
+                output.extend([&value[copied_bytes..start], extension.full_name()]);
+                copied_bytes = position;
+            }
+            previous_token = token;
+        }
+        Ok(output + &value[copied_bytes..])
     }
 
     /// Returns whether Protobuf has an option of this name, for any kind of declaration.
@@ -133,6 +163,20 @@ impl OptionResolver<'_, '_> {
 
         let meta = self.compiler.import(META_FILE)?;
         Ok(meta.and_then(|meta| meta.parent_pool().get_extension_by_name(name)))
+    }
+}
+
+/// Gives an option of a floating-point type the number that `inf` or `nan` stands for, also in
+/// Java's spelling. For another type, such a word may be the value of an enum.
+fn interpret_special_float(option: &mut UninterpretedOption, extension: &ExtensionDescriptor) {
+    let Ok(number) = option.identifier_value().parse::<f64>() else { return };
+
+    let kind = option.name.iter().skip(1).try_fold(extension.kind(), |kind, part| {
+        Some(kind.as_message()?.get_field_by_name(&part.name_part)?.kind())
+    });
+    if matches!(kind, Some(Kind::Float | Kind::Double)) {
+        option.identifier_value = None;
+        option.double_value = Some(number);
     }
 }
 

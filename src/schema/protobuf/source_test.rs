@@ -117,6 +117,44 @@ fn a_single_number_for_extensions_may_have_options() {
 }
 
 #[test]
+fn a_default_of_bytes_may_lack_its_quotes() {
+    let text = |default: &str| {
+        format!(
+            "enum E {{ none = 0; }} message M {{
+            optional bytes a = 1 [(confluent.field_meta) = {{ tags: ['x'] }}, default = {default}];
+            oneof o {{ bytes b = 2 [default = {default}]; E bytes = 3 [default = none]; }} }}"
+        )
+    };
+    for word in ["none", "0", "1.5e-3"] {
+        assert_eq!(normal_form(&text(word)), normal_form(&text(&format!("'{word}'"))));
+    }
+    assert_ne!(normal_form(&text("0")), normal_form(&text("00")));
+}
+
+#[test]
+fn an_option_may_be_infinite_or_not_a_number() {
+    let text = |option: &str| {
+        format!(
+            "import 'google/protobuf/descriptor.proto'; enum E {{ inf = 1; }}
+            message Range {{ optional float max = 1; }}
+            extend google.protobuf.FieldOptions {{ optional double max = 5000;
+                optional Range range = 5001; optional E kind = 5002; }}
+            message M {{ optional double x = 1 [{option}]; }}"
+        )
+    };
+    for (value, in_java) in [("inf", "Infinity"), ("-inf", "-Infinity"), ("nan", "NaN")] {
+        for name in ["(.max)", "(.range).max"] {
+            let [ours, javas] = [value, in_java].map(|value| text(&format!("{name} = {value}")));
+            assert_eq!(normal_form(&ours), normal_form(&javas));
+            assert_eq!(normal_form(&ours), normal_form(&print(&ours)));
+            assert!(print(&ours).contains(&format!(" {value}")), "{}", print(&ours));
+        }
+    }
+    assert!(print(&text("(kind) = inf")).contains("[(.kind) = inf]"));
+    assert!(print(&text("default = -inf")).contains("[default = -inf]"));
+}
+
+#[test]
 fn fields_of_a_descriptor_may_have_one_name_in_json() {
     let text = "message M { message N { optional int32 user_id = 1; optional int32 userId = 2; } }";
     for json_name in [None, Some("userId".to_owned())] {
@@ -132,4 +170,37 @@ fn fields_of_a_descriptor_may_have_one_name_in_json() {
         let with_option = BASE64_STANDARD.encode([&bytes[..], &[0x42, 3, 0xc0, 0x3e, 1]].concat());
         assert_ne!(normal_form(&with_option), normal_form(text));
     }
+}
+
+#[test]
+fn a_repeated_option_may_be_set_to_a_list() {
+    let listed = "option (confluent.file_meta).tags = [\n'a',\n'b,'\n]; message M {
+        optional int32 x = 1 [deprecated = true, (confluent.field_meta).tags = ['c', 'd'],
+            (confluent.field_meta).params = [{ key: 'k', value: 'v' }, { key: 'l' }]]; }";
+    let plain = "option (confluent.file_meta) = { tags: ['a', 'b,'] }; message M {
+        optional int32 x = 1 [deprecated = true, (confluent.field_meta) = {
+            tags: ['c', 'd'], params: [{ key: 'k', value: 'v' }, { key: 'l' }] }]; }";
+    assert_eq!(normal_form(listed), normal_form(plain));
+    assert!(refusal(&format!("{listed} oops"), &[]).starts_with("line 6:"));
+    assert!(refusal("option java_package = ['a', 'b'];", &[]).contains("already been set"));
+
+    let huge = format!("option {} = [{}1];", "n".repeat(10_000), "1,".repeat(10_000));
+    assert!(refusal(&huge, &[]).contains("lists in the options are too long"));
+}
+
+#[test]
+fn a_value_may_name_an_extension_from_its_own_scope() {
+    let text = |name: &str| {
+        format!(
+            "package shop; import 'google/protobuf/descriptor.proto';
+            enum Level {{ strict = 1; }} message Rule {{ repeated Level levels = 1; extensions 9; }}
+            extend google.protobuf.MessageOptions {{ optional Rule rule = 5000; }}
+            message M {{ extend Rule {{ optional bool strict = 9; }}
+                option (rule) = {{ levels: [strict], [{name}]: true }}; }}"
+        )
+    };
+    for name in ["strict", "M.strict"] {
+        assert_eq!(normal_form(&text(name)), normal_form(&text("shop.M.strict")));
+    }
+    assert!(refusal(&text("lax"), &[]).contains("'lax' not found"));
 }
