@@ -91,19 +91,24 @@ impl SchemaChecker {
 
         // The child leaves its slot meanwhile. So a cancelled request kills it, and no later job
         // can read the wrong result.
-        let mut idle = slot.take();
-        let mut child = match idle.take_if(|child| child.is_running()) {
-            Some(child) => child,
-            None => WorkerProcess::start().map_err(checker_failed)?,
-        };
+        let mut used = slot.take().and_then(|mut child| child.is_running().then_some(child));
+        loop {
+            let is_fresh = used.is_none();
+            let mut child =
+                used.take().map_or_else(WorkerProcess::start, Ok).map_err(checker_failed)?;
 
-        match timeout(JOB_TIME_MAX, child.exchange(make_job())).await {
-            Ok(Ok(result)) => {
-                *slot = Some(child);
-                result.map_err(|error| RefusalCode::InvalidSchema.because(shorten(&error.0)))
+            match timeout(JOB_TIME_MAX, child.exchange(make_job())).await {
+                Ok(Ok(result)) => {
+                    *slot = Some(child);
+                    return result
+                        .map_err(|error| RefusalCode::InvalidSchema.because(shorten(&error.0)));
+                }
+                Ok(Err(error)) if is_fresh => return Err(child.explain_failure(error).await),
+                // Earlier jobs count against the child's limits too, because the kernel's count of
+                // its CPU time drifts. So only a fresh child can blame this job.
+                Ok(Err(_)) => {}
+                Err(_) => return Err(checker_failed("the node is too busy")),
             }
-            Ok(Err(error)) => Err(child.explain_failure(error).await),
-            Err(_) => Err(checker_failed("the node is too busy")),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Answers the lookups of topics that validate schemas: whether an id or a GUID is a version of the
 //! subject that the topic's strategy names.
 //!
-//! Subjects are those of the default context, and may be aliases. Soft-deleted versions don't count.
+//! Subjects are those of the default context, and may be aliases. Soft-deleted versions don't
+//! count.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

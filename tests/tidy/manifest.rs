@@ -10,7 +10,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("tidy", &[]),
     ("fuzz", &["base"]),
     ("logging", &[]),
-    ("schema", &[]),
     ("tune", &["base"]),
     ("record", &["base"]),
     ("wire", &["base"]),

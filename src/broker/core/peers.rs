@@ -61,7 +61,7 @@ pub(super) fn send_request(
     let call = request.call();
     let (slot, receiver) = core.pending.open_for_peer(node, call);
 
-    // A forwarded append or a list of schemas may be large, and must not delay votes and heartbeats.
+    // A forwarded append or a list of schemas is large, and must not delay votes and heartbeats.
     let traffic = match call {
         Call::ForwardAppend | Call::AppendIfUnchanged | Call::RegistryLookup => FramePriority::Bulk,
         _ => FramePriority::Urgent,

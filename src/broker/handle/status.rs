@@ -95,7 +95,7 @@ impl Broker {
         }
     }
 
-    /// Returns the high watermark of a leader that holds its lease, so no later record is committed.
+    /// Returns the high watermark of a leader that holds its lease: no later record is committed.
     ///
     /// # Errors
     /// Those of [`Broker::read_at_leader`]. `NotLeader` also if no quorum confirms the leader.

@@ -83,7 +83,7 @@ pub(super) async fn fetch_own_setting(
     }
 }
 
-/// Fails if the requests for the versions of a subject with this config would reach another subject.
+/// Fails if the requests for the versions of a subject with this config would reach another one.
 pub(super) fn check_not_alias(subject: &str, config: &Value) -> Result<(), CommandError> {
     let Some(target) = config["alias"].as_str().filter(|target| !target.is_empty()) else {
         return Ok(());

@@ -67,8 +67,8 @@ struct HttpAuthState {
     users: Option<Arc<UsersSnapshot>>,
     /// The identity and verification time of each cached header, by the header's digest.
     verified: BTreeMap<Vec<u8>, (AuthenticatedUser, Instant)>,
-    /// The reason and the time of each recent refusal, by the header's digest. The limits on attempts
-    /// bound their number.
+    /// The reason and the time of each recent refusal, by the header's digest. The limits on
+    /// attempts bound their number.
     refused: BTreeMap<Vec<u8>, (Error, Instant)>,
     /// The address and start time of the running attempt, and of each that has recently failed.
     attempts: Vec<(IpAddr, Instant)>,
@@ -271,7 +271,7 @@ impl HttpAuthState {
         principal
     }
 
-    /// Caches the refusal of a header, unless the users have changed since it was `checked_against`.
+    /// Caches the refusal of a header, unless the users have changed since its check.
     fn cache_refusal(
         &mut self,
         digest: Vec<u8>,

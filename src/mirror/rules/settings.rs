@@ -51,8 +51,8 @@ pub(crate) const MIRRORED_SETTINGS: &[&str] = &[
 pub(crate) const TIERING_SETTINGS: &[&str] =
     &[REMOTE_STORAGE_ENABLE, "local.retention.ms", "local.retention.bytes"];
 
-/// The settings by which a topic validates schemas, each with the setting of its naming strategy. No
-/// mirror follows them, because each cluster has its own registry.
+/// The settings by which a topic validates schemas, each with the setting of its naming strategy.
+/// No mirror follows them, because each cluster has its own registry.
 pub(crate) const VALIDATION_SETTINGS: [[&str; 2]; 2] = [
     ["confluent.key.schema.validation", "confluent.key.subject.name.strategy"],
     ["confluent.value.schema.validation", "confluent.value.subject.name.strategy"],

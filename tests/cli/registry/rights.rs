@@ -136,9 +136,7 @@ fn the_audit_log_says_what_happened_to_which_version() {
         "permanently deleted version 1 of subject s".to_owned(),
     ];
     let changes = || {
-        let files = node.files_containing("schema registry");
-        let log = files.lines().find(|file| file.ends_with("audit.log")).map(fs::read_to_string);
-        let log = log.and_then(Result::ok).unwrap_or_default();
+        let log = fs::read_to_string(node.path("data/audit.log")).unwrap_or_default();
         let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let done =
             lines.filter(|line| line["principal"] == "User:ops" && line["outcome"] == "done");

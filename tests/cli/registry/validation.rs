@@ -111,9 +111,11 @@ fn validation_needs_a_node_with_the_registry() {
         assert!(code != 0 && error.contains("set registry.listen"), "{error}");
     }
 
+    assert!(node.stop());
     node.restart(&["-s", &client.setting()]);
     until_success(&node.address, &words(&format!("topic alter t -s {VALUES}")));
 
+    assert!(node.stop());
     node.restart(&[]);
     let is_reported =
         |(_, report, _): &CommandOutput| report.contains("no node runs the schema registry");
