@@ -1,10 +1,12 @@
 //! The benchmark's clock, CLOCK_MONOTONIC. All processes of a host share it, so a consumer in
 //! another process can also compute a latency from the send time in a record.
 
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use corelog_base::Monotonic;
+use corelog_base::{Monotonic, entropy};
 use rustix::process::setpriority_process;
 use rustix::thread::{clock_nanosleep_absolute, set_current_timer_slack};
 use rustix::time::{ClockId, Timespec, clock_gettime};
@@ -13,6 +15,33 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
 pub(crate) fn now() -> Monotonic {
     from_timespec(clock_gettime(ClockId::Monotonic))
+}
+
+/// Identifies a monotonic clock. Each boot of a host has another, and so has a time namespace.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ClockIdentity(u64);
+
+impl ClockIdentity {
+    /// The number of low bits in a run's id that are random. The others identify its clock.
+    const RANDOM_BITS: u32 = 32;
+
+    /// Returns the identity of the clock that [`now`] reads.
+    pub(crate) fn own() -> Self {
+        let sources = ["/proc/sys/kernel/random/boot_id", "/proc/self/timens_offsets"];
+        let mut hasher = DefaultHasher::new();
+        sources.map(|path| fs::read(path).ok()).hash(&mut hasher);
+        Self(hasher.finish() >> Self::RANDOM_BITS)
+    }
+
+    /// Returns the identity of the clock that stamped the records of a run.
+    pub(crate) fn of_run(run_id: u64) -> Self {
+        Self(run_id >> Self::RANDOM_BITS)
+    }
+
+    /// Returns a new id for a run whose records this clock stamps.
+    pub(crate) fn new_run_id(self) -> u64 {
+        (self.0 << Self::RANDOM_BITS) | (entropy() >> Self::RANDOM_BITS)
+    }
 }
 
 /// Returns the wall clock's time, in milliseconds since the Unix epoch.

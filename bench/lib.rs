@@ -15,11 +15,12 @@
 //! |---|---|
 //! | `suite` | the standard loads, their report, and the comparison of two suites |
 //! | `run` | one run, a sweep over rates, or runs on two clusters alternately |
+//! | `remote` | generators in other processes, which share one run's load |
 //! | `compare` | compares stored runs, with confidence intervals |
 //! | `output` | a run's result, report and progress line |
 //! | `host` | describes the machine, and measures its disk and loopback |
 //! | `sink` | a fake broker, for baselines and tests |
-//! | `load` | the schedule, the producing threads, and `--during` |
+//! | `load` | the schedule, the threads, and `--during` |
 //! | `driver` | requests and responses in each protocol |
 //! | `connection` | framed sockets with TLS and SASL |
 //! | `measure` | latency histograms and counts |
@@ -38,6 +39,7 @@ mod measure;
 mod output;
 mod payload;
 mod protocol;
+mod remote;
 mod run;
 mod settings;
 mod sink;
@@ -54,9 +56,10 @@ pub use host::latency::{HostLatency, measure_host_latencies};
 pub use load::during::{CommandEvent, PauseSummary};
 pub use load::overhead::GeneratorOverhead;
 pub use measure::summary::LatencySummary;
-pub use output::outcome::{GeneratorSummary, RunCounts, RunOutcome, StallSummary};
+pub use output::outcome::{GeneratorSummary, RemoteGenerator, RunCounts, RunOutcome, StallSummary};
 pub use output::table::TextTable;
 pub use protocol::Driver;
+pub use remote::generator::AssignedLoad;
 pub use run::interleaved::run_against;
 pub use run::single::run;
 pub use run::sweep::{SweepOutcome, SweepPoint, SweepRates, sweep};

@@ -1,13 +1,13 @@
 //! Types and constants that the drivers of all protocols share.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The buffer size of a client library's producer. It is large, so that records that wait for one
 /// partition don't block those of another.
 pub(crate) const BUFFERED_BYTES_MAX: u32 = 512 << 20;
 
 /// The protocol and client implementation that carry the benchmark's load.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Driver {
     /// Kafka's protocol on the benchmark's own sockets.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use corelog_connect::Security;
 use corelog_record::Codec;
-use serde::Serialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{Driver, Error};
 
@@ -21,28 +22,33 @@ const RATE_MAX: f64 = 1e9;
 pub(crate) const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The configuration of one benchmark run.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RunSettings {
     pub target: BenchTarget,
     pub load: LoadSettings,
     pub mode: RunMode,
     /// The length of the measurement window, which follows the warm-up.
-    #[serde(rename = "duration_s", serialize_with = "serialize_seconds")]
+    #[serde(rename = "duration_s", with = "seconds")]
     pub duration: Duration,
     /// The time at the start during which requests are sent but not measured.
-    #[serde(rename = "warmup_s", serialize_with = "serialize_seconds")]
+    #[serde(rename = "warmup_s", with = "seconds")]
     pub warmup: Duration,
     /// The CPUs to which the generator's threads are pinned, round-robin. If empty, they are not
     /// pinned.
     pub pin: Vec<usize>,
+    /// The shell commands that start corelog on the machines which share the load, such as `ssh a
+    /// corelog`. If empty, this process generates it.
+    #[serde(skip)]
+    pub generators: Vec<String>,
     /// A command that disturbs the cluster during the measurement.
+    #[serde(skip_deserializing)]
     pub during: Option<DuringCommand>,
     /// The directory for the results. It is created if it is missing.
     pub out: PathBuf,
 }
 
 /// The cluster and topic to measure, and how to connect to them.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BenchTarget {
     pub driver: Driver,
     pub bootstrap: Vec<String>,
@@ -53,10 +59,14 @@ pub struct BenchTarget {
     /// The replication factor that the topic must have, or is created with. `None` accepts any.
     pub replicas: Option<i16>,
     /// How long a client library waits for a response before it retries.
-    #[serde(rename = "request_timeout_s", serialize_with = "serialize_seconds")]
+    #[serde(rename = "request_timeout_s", with = "seconds")]
     pub request_timeout: Duration,
     /// The TLS and SASL settings. Reports show only the name of the security protocol.
-    #[serde(rename = "security_protocol", serialize_with = "serialize_security_protocol")]
+    #[serde(
+        rename = "security_protocol",
+        serialize_with = "serialize_security_protocol",
+        skip_deserializing
+    )]
     pub security: Security,
 }
 
@@ -96,7 +106,7 @@ fn serialize_security_protocol<S: serde::Serializer>(
 }
 
 /// The shape of the load: rate, record sizes, batching and connections.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LoadSettings {
     pub rate: ProduceRate,
     pub arrivals: Arrivals,
@@ -107,7 +117,7 @@ pub struct LoadSettings {
     pub key_bytes: usize,
     /// The number of records per batch. A request carries one batch.
     pub batch: usize,
-    #[serde(serialize_with = "serialize_codec_name")]
+    #[serde(with = "codec_name")]
     pub compression: Codec,
     /// The number of producing connections. Each broker that leads a partition gets at least one.
     pub connections: usize,
@@ -124,7 +134,7 @@ pub struct DuringCommand {
     /// brokers.
     pub command: String,
     /// The time from the start of the measurement window to the first execution.
-    #[serde(rename = "at_s", serialize_with = "serialize_seconds")]
+    #[serde(rename = "at_s", with = "seconds")]
     pub delay: Duration,
     /// The time between two starts, or `None` to run once. Starts are skipped while the command is
     /// still running.
@@ -180,8 +190,15 @@ impl Serialize for ProduceRate {
     }
 }
 
+impl<'de> Deserialize<'de> for ProduceRate {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let rate = serde_json::Value::deserialize(deserializer)?;
+        rate.as_str().map_or(rate.to_string(), str::to_owned).parse().map_err(D::Error::custom)
+    }
+}
+
 /// The distribution of the gaps between the starts of requests.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Arrivals {
     /// Equal gaps.
@@ -191,7 +208,7 @@ pub enum Arrivals {
 }
 
 /// The producer's `acks` setting, which decides when the broker acknowledges a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Acks {
     #[serde(rename = "0")]
     None,
@@ -213,7 +230,7 @@ impl Acks {
 }
 
 /// Selects whether a run produces, consumes or both, and which records it consumes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunMode {
     /// Producers only.
@@ -285,6 +302,10 @@ impl RunSettings {
             ),
             (self.target.partitions < 1, "a topic needs at least one partition"),
             (
+                self.generators.len() > self.target.partitions.unsigned_abs() as usize,
+                "each generator needs a partition of its own: raise --partitions",
+            ),
+            (
                 self.duration.is_zero() || self.duration + self.warmup > DURATION_MAX,
                 "a run must last more than 0 seconds and at most a day",
             ),
@@ -344,18 +365,35 @@ pub fn parse_cpus(text: &str) -> Result<Vec<usize>, String> {
     Ok(cpus)
 }
 
-fn serialize_seconds<S: serde::Serializer>(
-    duration: &Duration,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.serialize_f64(duration.as_secs_f64())
+/// Serializes a duration as a number of seconds, for serde's `with` attribute.
+mod seconds {
+    use std::time::Duration;
+
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(time: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_f64(time.as_secs_f64())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        Duration::try_from_secs_f64(f64::deserialize(from)?).map_err(Error::custom)
+    }
 }
 
-fn serialize_codec_name<S: serde::Serializer>(
-    codec: &Codec,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(codec.name())
+/// Serializes a codec as its name, for serde's `with` attribute.
+mod codec_name {
+    use corelog_record::Codec;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(codec: &Codec, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(codec.name())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Codec, D::Error> {
+        String::deserialize(from)?.parse().map_err(|_| Error::custom("unknown codec"))
+    }
 }
 
 fn serialize_optional_seconds<S: serde::Serializer>(

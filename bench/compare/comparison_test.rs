@@ -25,7 +25,7 @@ fn write_run(dir: &Path, started_ms: u64, micros: u64, interrupted: bool) {
     let window =
         MeasurementWindow { begin: Monotonic(SECOND), end: Monotonic((SECONDS + 1) * SECOND) };
     let counts = [SharedStats::new(ProducerStats::new(window))];
-    let mut totals = RunTotals::new(window, RecordFilter::AnyRun);
+    let mut totals = RunTotals::new(window, RecordFilter::Run(0));
 
     for n in 0..SECONDS * REQUESTS_PER_S {
         let intended = window.begin + Duration::from_nanos(n * SECOND / REQUESTS_PER_S);

@@ -39,6 +39,18 @@ impl TopicLayout {
         }
     }
 
+    /// Returns the layout of only the partitions in `indexes`, and of their leaders.
+    pub(crate) fn with_partitions(&self, indexes: &Range<i32>) -> Self {
+        match self {
+            Self::Kafka(topic) => {
+                Self::Kafka(topic.with_partitions(indexes, |leader| &mut leader.partitions))
+            }
+            Self::Native(topic) => {
+                Self::Native(topic.with_partitions(indexes, |leader| &mut leader.partitions))
+            }
+        }
+    }
+
     /// Returns the durability settings that the cluster reported, as names and values.
     pub(crate) fn durability(&self) -> &[(String, String)] {
         match self {

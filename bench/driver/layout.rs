@@ -1,6 +1,7 @@
 //! The leaders and offsets of the benchmark's topic, as either protocol reports them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use corelog_base::{Offset, PartitionIndex};
 
@@ -13,6 +14,23 @@ pub(crate) struct DiscoveredTopic<L> {
     pub leaders: Vec<L>,
     /// The durability settings that the cluster reported, as names and values.
     pub durability: Vec<(String, String)>,
+}
+
+impl<L: Clone> DiscoveredTopic<L> {
+    /// Returns the topic with only the partitions in `indexes`, and with their leaders.
+    pub(super) fn with_partitions(
+        &self,
+        indexes: &Range<i32>,
+        partitions_of: fn(&mut L) -> &mut Vec<PartitionSpan>,
+    ) -> Self {
+        let mut leaders = self.leaders.clone();
+        leaders.retain_mut(|leader| {
+            let partitions = partitions_of(leader);
+            partitions.retain(|span| indexes.contains(&span.index.0));
+            !partitions.is_empty()
+        });
+        Self { leaders, durability: self.durability.clone() }
+    }
 }
 
 /// Joins the earliest and the latest offsets of partitions. Omits a partition that lacks either.

@@ -249,6 +249,7 @@ fn baseline_settings(driver: Driver, address: String) -> RunSettings {
         duration: Duration::from_secs(1),
         warmup: Duration::ZERO,
         pin: Vec::new(),
+        generators: Vec::new(),
         during: None,
         out: std::path::PathBuf::new(),
     }

@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The number of requests that the workers of a run may still start. Clones share the count. The
-/// default has no limit.
-#[derive(Clone, Default, Debug)]
+/// The number of requests that the workers of a run may still start. Clones share the count.
+#[derive(Clone, Debug)]
 pub(crate) struct RequestBudget(Option<Arc<AtomicU64>>);
 
 impl RequestBudget {
-    pub(crate) fn new(requests: u64) -> Self {
-        Self(Some(Arc::new(AtomicU64::new(requests))))
+    pub(crate) fn new(limit: Option<u64>) -> Self {
+        Self(limit.map(|requests| Arc::new(AtomicU64::new(requests))))
     }
 
     /// Takes one request from the budget. Returns false if none is left.

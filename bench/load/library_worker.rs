@@ -1,6 +1,7 @@
 //! Produces as an application does: through a client library, which finds a partition's new leader
 //! and retries. So a run survives the loss of a node.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct LibraryWorker {
     runtime: Runtime,
     producer: Arc<LibraryProducer>,
-    partition_count: i32,
+    partitions: Range<i32>,
     /// The records that every request sends, before they are stamped.
     records: RequestRecords,
     /// The id by which consumers recognize the records of this run.
@@ -42,7 +43,11 @@ impl LibraryWorker {
     ///
     /// # Errors
     /// If the cluster cannot be reached.
-    pub(crate) fn new(settings: &RunSettings, run_id: u64) -> Result<Self, Error> {
+    pub(crate) fn new(
+        settings: &RunSettings,
+        partitions: Range<i32>,
+        run_id: u64,
+    ) -> Result<Self, Error> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .on_thread_start(|| {
@@ -56,7 +61,7 @@ impl LibraryWorker {
         Ok(Self {
             producer: Arc::new(runtime.block_on(LibraryProducer::connect(settings))?),
             runtime,
-            partition_count: settings.target.partitions,
+            partitions,
             records: RequestRecords::new(&settings.load),
             run_id,
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize)),
@@ -91,7 +96,7 @@ impl LibraryWorker {
         stop: &StopSignal,
     ) {
         let end = stats.lock().window.end;
-        let mut partitions = (0..self.partition_count).map(PartitionIndex).cycle();
+        let mut partitions = self.partitions.clone().map(PartitionIndex).cycle();
 
         while schedule.peek() < end && !stop.is_requested() {
             let now = clock::now();

@@ -5,4 +5,6 @@ pub(crate) mod during;
 pub(crate) mod library_worker;
 pub(crate) mod overhead;
 pub(crate) mod schedule;
+pub(crate) mod share;
+pub(crate) mod threads;
 pub(crate) mod worker;

@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use corelog_base::{Monotonic, TimestampMs};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::measure::histogram::{new_histogram, record};
 use crate::payload::BatchTemplate;
@@ -16,7 +16,7 @@ const ROUNDS: u32 = 10_000;
 const MEASURE_TIME_MAX: Duration = Duration::from_millis(50);
 
 /// The time that the generator's own operations take. The measured latencies include it.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct GeneratorOverhead {
     /// The time to read the clock, which happens three times per request.
     pub clock_ns: f64,

@@ -48,6 +48,30 @@ impl SparseHistogram {
     }
 }
 
+/// Serializes a histogram as its recorded values with their counts, for serde's `with` attribute.
+pub(crate) mod sparse {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{LatencyHistogram, SparseHistogram, new_histogram};
+
+    pub(crate) fn serialize<S: Serializer>(
+        histogram: &LatencyHistogram,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        SparseHistogram::from_histogram(histogram).0.serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<LatencyHistogram, D::Error> {
+        let mut histogram = new_histogram();
+        for (value, count) in Vec::<(u64, u64)>::deserialize(deserializer)? {
+            histogram.saturating_record_n(value, count);
+        }
+        Ok(histogram)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,9 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use serde::{Deserialize, Serialize};
 
 use super::histogram::{self, LatencyHistogram, new_histogram};
+use crate::clock::ClockIdentity;
 use crate::payload::SendStamp;
+use crate::{RunMode, RunSettings};
 
 /// The resolution of the latency timeline.
 pub(crate) const SLOT_DURATION: Duration = Duration::from_millis(100);
@@ -18,13 +21,23 @@ pub(crate) const LATE_THRESHOLD: Duration = Duration::from_millis(1);
 const REFUSAL_REASONS_MAX: usize = 16;
 
 /// The measured part of a run. A request belongs to it if its intended start is in `begin..end`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct MeasurementWindow {
     pub begin: Monotonic,
     pub end: Monotonic,
 }
 
 impl MeasurementWindow {
+    /// Returns the window of a run whose first requests are due at `start`.
+    pub(crate) fn of_run(settings: &RunSettings, start: Monotonic) -> Self {
+        // Existing records are read only once, so a warm-up would leave some out.
+        let begin = match settings.mode {
+            RunMode::Consume => start,
+            _ => start + settings.warmup,
+        };
+        Self { begin, end: begin + settings.duration }
+    }
+
     pub(crate) fn contains(self, time: Monotonic) -> bool {
         self.begin <= time && time < self.end
     }
@@ -32,7 +45,7 @@ impl MeasurementWindow {
 
 /// The count and highest latency of the requests whose intended start lies in one slice of the
 /// timeline.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct TimelineSlot {
     pub requests: u64,
     /// The highest publish latency.
@@ -57,14 +70,18 @@ pub(crate) struct RequestStart {
 
 /// The latencies and request counts of producers. Unless a field states otherwise, it covers only
 /// the measurement window.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ProducerStats {
+    #[serde(skip)]
     pub window: MeasurementWindow,
     /// The times from the intended start of a request to its acknowledgement.
+    #[serde(with = "histogram::sparse")]
     pub publish: LatencyHistogram,
     /// The times from the actual start of a request to its acknowledgement.
+    #[serde(with = "histogram::sparse")]
     pub service: LatencyHistogram,
     /// The times from the intended to the actual start of a request.
+    #[serde(with = "histogram::sparse")]
     pub send_lag: LatencyHistogram,
     /// Requests whose intended start lies in the window.
     pub scheduled: u64,
@@ -173,24 +190,29 @@ impl ProducerStats {
 }
 
 /// Selects the records that a consumer measures.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) enum RecordFilter {
     /// The records of the run with this id. Their end-to-end latency is measured.
     Run(u64),
-    /// The records of any run that is currently producing.
-    AnyRun,
+    /// The records of any run that is currently producing, and stamps them by this clock.
+    Clock(ClockIdentity),
     /// All records that existed when the run started, whenever they are read.
+    #[default]
     History,
 }
 
 /// The latencies and record counts of consumers.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ConsumerStats {
+    #[serde(skip)]
     pub window: MeasurementWindow,
+    #[serde(skip)]
     pub filter: RecordFilter,
     /// The times from the intended start of a request until a consumer had received its batch.
+    #[serde(with = "histogram::sparse")]
     pub end_to_end: LatencyHistogram,
     /// The times from requesting records to receiving them.
+    #[serde(with = "histogram::sparse")]
     pub fetch: LatencyHistogram,
     /// The received batches of the measured run, inside or outside the window.
     pub batches_total: u64,
@@ -201,6 +223,7 @@ pub(crate) struct ConsumerStats {
     /// Batches that have no stamp, that of another run, or an implausible send time.
     pub foreign_batches: u64,
     /// When the first records were requested, and when the last ones arrived.
+    #[serde(skip)]
     pub active_period: Option<(Monotonic, Monotonic)>,
 }
 
@@ -222,12 +245,12 @@ impl ConsumerStats {
     /// Records the end-to-end latency of a batch that was completely received at `now`. A batch
     /// without a matching, plausible `stamp` counts as foreign.
     pub(crate) fn record_batch(&mut self, stamp: Option<SendStamp>, now: Monotonic) {
-        // An older stamp comes from a run that has ended, or from another host's clock.
+        // An older stamp comes from a run that has ended.
         const AGE_MAX: Duration = Duration::from_secs(60);
 
         let is_measured = |stamp: &SendStamp| match self.filter {
             RecordFilter::Run(run_id) => run_id == stamp.run_id,
-            RecordFilter::AnyRun => true,
+            RecordFilter::Clock(clock) => clock == ClockIdentity::of_run(stamp.run_id),
             RecordFilter::History => false,
         };
         let Some(stamp) = stamp.filter(is_measured) else {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use corelog_base::Monotonic;
+use serde::{Deserialize, Serialize};
 
 use super::histogram::SparseHistogram;
 use super::stats::{
@@ -38,7 +39,7 @@ pub(crate) struct RunTotals {
 }
 
 /// The statistics of all threads between two collections.
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct IntervalStats {
     pub published: ProducerStats,
     pub consumed: ConsumerStats,
@@ -80,9 +81,7 @@ impl RunTotals {
             spare.reset();
             stats.swap(spare);
             latest.published.merge(spare);
-            for (index, slot) in &spare.slots {
-                self.slots.entry(*index).or_default().merge(*slot);
-            }
+            latest.published.slots.extend(&spare.slots);
         }
 
         for stats in consumed {
@@ -92,6 +91,30 @@ impl RunTotals {
             latest.consumed.merge(spare);
         }
 
+        self.add_latest(now);
+    }
+
+    /// Adds the statistics that other processes have reported as one interval that ends at `now`.
+    pub(crate) fn add_reported(&mut self, now: Monotonic, reports: &[IntervalStats]) {
+        let latest = &mut self.latest;
+        latest.published.reset();
+        latest.consumed.reset();
+
+        for report in reports {
+            latest.published.merge(&report.published);
+            latest.published.slots.extend(&report.published.slots);
+            latest.consumed.merge(&report.consumed);
+        }
+
+        self.add_latest(now);
+    }
+
+    /// Adds `latest` to the totals, as an interval that ends at `now`.
+    fn add_latest(&mut self, now: Monotonic) {
+        let latest = &self.latest;
+        for (index, slot) in &latest.published.slots {
+            self.slots.entry(*index).or_default().merge(*slot);
+        }
         self.published.merge(&latest.published);
         self.consumed.merge(&latest.consumed);
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::cluster::{BrokerPhases, ClusterDescription};
 use crate::load::during::{self, CommandEvent, CommandExecution, PauseSummary};
@@ -71,7 +72,10 @@ pub struct RunOutcome {
     pub event_pause_ms: Option<PauseSummary>,
     pub counted: RunCounts,
     pub stalls: StallSummary,
+    /// The cost and setup of the generator, or of all remote ones together.
     pub generator: GeneratorSummary,
+    /// The generators that `--generator` has started, in its order.
+    pub generators: Vec<RemoteGenerator>,
     pub settings: RunSettings,
     /// The durability settings that the cluster reported, by name.
     pub durability: BTreeMap<String, String>,
@@ -129,6 +133,17 @@ pub struct GeneratorSummary {
     pub niceness: i32,
 }
 
+/// One of the processes that shared a run's load.
+#[derive(Debug, Serialize)]
+pub struct RemoteGenerator {
+    /// How far its start may have been from the common one, given the round trip to it.
+    pub start_uncertainty_us: u128,
+    pub requests_scheduled: u64,
+    pub requests_late: u64,
+    /// The description of its host, as in env.json.
+    pub environment: Value,
+}
+
 /// The inputs to a run's outcome other than its settings and statistics.
 #[derive(Debug)]
 pub(crate) struct RunFacts {
@@ -139,10 +154,11 @@ pub(crate) struct RunFacts {
     /// The durability settings that the cluster reported, as names and values.
     pub durability: Vec<(String, String)>,
     pub overhead: GeneratorOverhead,
-    /// The CPU time that this process used during the run.
+    /// The CPU time that the generators used during the run.
     pub cpu_time: Duration,
     /// The number of producing threads.
     pub workers: usize,
+    pub generators: Vec<RemoteGenerator>,
     /// The length of the measurement window, or of the part before an interruption.
     pub measured: Duration,
     pub interrupted: bool,
@@ -177,7 +193,7 @@ impl RunOutcome {
         let batches_read = counts.records_read / settings.load.batch as u64;
         let consumers_lagged = settings.mode == crate::RunMode::Both
             && falls_short(batches_read, published.acknowledged);
-        let lateness = lateness_reason(settings, &counts);
+        let lateness = lateness_reason(settings, &counts, &facts.generators);
         let is_at_most_late = reasons.iter().all(|reason| Some(reason) == lateness.as_ref());
 
         Self {
@@ -211,6 +227,7 @@ impl RunOutcome {
                 workers: facts.workers,
                 niceness: published.niceness,
             },
+            generators: facts.generators,
             settings: settings.clone(),
             durability: facts.durability.into_iter().collect(),
             cluster: ClusterDescription::default(),
@@ -251,15 +268,28 @@ fn falls_short(reached: u64, expected: u64) -> bool {
         && expected.saturating_sub(reached) > SHORTFALL_REQUESTS_MAX
 }
 
-/// Returns the reason why a run is invalid if too many of its requests started late.
-fn lateness_reason(settings: &RunSettings, counts: &RunCounts) -> Option<String> {
-    let late_fraction = counts.requests_late as f64 / counts.requests_scheduled.max(1) as f64;
+/// Returns the reason why a run is invalid if too many of its requests started late. Of several
+/// generators the latest counts, so that the punctual ones don't hide it.
+fn lateness_reason(
+    settings: &RunSettings,
+    counts: &RunCounts,
+    generators: &[RemoteGenerator],
+) -> Option<String> {
+    let fraction = |late: u64, scheduled: u64| late as f64 / scheduled.max(1) as f64;
+    let of_each = generators.iter().zip(1..).map(|(generator, number)| {
+        let late_fraction = fraction(generator.requests_late, generator.requests_scheduled);
+        (late_fraction, format!("generator {number}: "))
+    });
+    let (late_fraction, prefix) = of_each
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .unwrap_or((fraction(counts.requests_late, counts.requests_scheduled), String::new()));
     if settings.requests_per_s().is_none() || late_fraction <= LATE_FRACTION_MAX {
         return None;
     }
 
     let limit_ms = LATE_THRESHOLD.as_secs_f64() * 1e3;
-    Some(format!("{:.1} % of the requests started over {limit_ms} ms late", late_fraction * 100.0))
+    let percent = late_fraction * 100.0;
+    Some(format!("{prefix}{percent:.1} % of the requests started over {limit_ms} ms late"))
 }
 
 /// Returns the reasons why a run is invalid, or nothing if it is valid.
@@ -279,7 +309,7 @@ fn invalid_reasons(
     let measured = facts.measured.as_secs_f64();
     add(facts.interrupted, format!("interrupted: {measured:.1} s were measured"));
 
-    if let Some(reason) = lateness_reason(settings, counts) {
+    if let Some(reason) = lateness_reason(settings, counts, &facts.generators) {
         add(true, reason);
     }
 
@@ -354,8 +384,8 @@ fn caveats(settings: &RunSettings) -> Vec<String> {
 
     add(settings.load.batch > 1, "a sample is a batch: all its records share one intended start");
     add(
-        settings.mode.consumes() && !settings.mode.reads_history(),
-        "end to end is on one clock: producers and consumers must be on one host",
+        settings.mode == crate::RunMode::Tail,
+        "end to end needs one clock, so it covers only the records that this host produced",
     );
 
     notes

@@ -41,6 +41,7 @@ pub(crate) fn settings(rate: ProduceRate) -> RunSettings {
         duration: Duration::from_secs(1),
         warmup: Duration::ZERO,
         pin: Vec::new(),
+        generators: Vec::new(),
         during: None,
         out: std::path::PathBuf::new(),
     }
@@ -55,6 +56,7 @@ pub(crate) fn facts() -> RunFacts {
         overhead: GeneratorOverhead { clock_ns: 0.0, record_ns: 0.0, prepare_ns: 0.0 },
         cpu_time: Duration::ZERO,
         workers: 1,
+        generators: Vec::new(),
         measured: Duration::from_secs(1),
         interrupted: false,
         executions: Vec::new(),
@@ -65,7 +67,7 @@ pub(crate) fn facts() -> RunFacts {
 /// Asserts the reasons of a run with 1,000 requests in one second, of which `late` start 2 ms late
 /// and `lost` get no response.
 fn check(rate: ProduceRate, late: u64, lost: u64, expected: &[&str]) {
-    let mut totals = RunTotals::new(WINDOW, RecordFilter::AnyRun);
+    let mut totals = RunTotals::new(WINDOW, RecordFilter::Run(0));
     for n in 0..1000 {
         let intended = WINDOW.begin + Duration::from_millis(n);
         let lag = Duration::from_micros(if n < late { 2000 } else { 999 });

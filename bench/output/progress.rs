@@ -4,12 +4,38 @@ use std::time::Duration;
 
 use corelog_base::Monotonic;
 
+use crate::clock;
 use crate::measure::histogram::LatencyHistogram;
 use crate::measure::totals::RunTotals;
 use crate::settings::RunSettings;
 
+/// The shortest interval that gets a line. The end of a run has shorter ones.
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
+
+/// Passes a line to its callback for each interval of a run.
+pub(crate) struct ProgressLines<'a> {
+    settings: &'a RunSettings,
+    on_progress: &'a mut dyn FnMut(&str),
+    interval_start: Monotonic,
+}
+
+impl<'a> ProgressLines<'a> {
+    pub(crate) fn new(settings: &'a RunSettings, on_progress: &'a mut dyn FnMut(&str)) -> Self {
+        Self { settings, on_progress, interval_start: clock::now() }
+    }
+
+    /// Reports the interval that `totals` has just added.
+    pub(crate) fn report(&mut self, totals: &RunTotals) {
+        let now = clock::now();
+        let elapsed = now.since(std::mem::replace(&mut self.interval_start, now));
+        if elapsed >= INTERVAL_MIN {
+            (self.on_progress)(&format_line(self.settings, totals, now, elapsed));
+        }
+    }
+}
+
 /// Formats the rates and latencies of the latest interval, which lasted for `elapsed`.
-pub(crate) fn format_line(
+fn format_line(
     settings: &RunSettings,
     totals: &RunTotals,
     now: Monotonic,

@@ -283,6 +283,14 @@ fn render_details(outcome: &RunOutcome, environment: &Value) -> String {
         generator.late_after_us
     );
 
+    if outcome.generators.len() > 1 {
+        html += &format!(
+            "<p>{} generators shared the load. The first one's host is described below, and \
+             result.json has all.</p>\n",
+            outcome.generators.len()
+        );
+    }
+
     html += "<h2>Command</h2>\n";
     html += &render_command(&outcome.command);
 

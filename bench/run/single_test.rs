@@ -41,6 +41,7 @@ pub(crate) fn settings(sink: &SinkBroker, dir: &TempDir, rate: ProduceRate) -> R
         duration: Duration::from_secs(2),
         warmup: Duration::from_millis(500),
         pin: Vec::new(),
+        generators: Vec::new(),
         during: None,
         out: dir.path().to_owned(),
     }

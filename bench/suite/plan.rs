@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::entropy;
 use corelog_metrics::humanize::{format_bytes, format_quantity, format_seconds};
 
-use super::steps::{SuiteLoad, SuiteSettings, SuiteStep};
+use super::steps::{PARTITIONS_MIN, SuiteLoad, SuiteSettings, SuiteStep};
 use super::topics::DiskAccount;
 use crate::driver::kafka::{DELETE_DELAY_SETTING, KafkaAdmin, RETENTION_CHECK_SETTING};
 use crate::settings::DURATION_MAX;
@@ -24,7 +24,7 @@ const STEP_OVERHEAD: Duration = Duration::from_secs(3);
 /// The runs of a suite on one cluster.
 #[derive(Debug)]
 pub struct SuitePlan {
-    /// The suite's settings, in which the replication factor is set.
+    /// The suite's settings, in which the replication factor and the partitions are set.
     pub(super) settings: SuiteSettings,
     pub(super) cluster: ClusterDescription,
     pub(super) steps: Vec<SuiteStep>,
@@ -49,6 +49,7 @@ impl SuitePlan {
         let cluster = admin.describe_cluster()?;
         let nodes = i16::try_from(cluster.node_count.unwrap_or(1)).unwrap_or(i16::MAX);
         settings.replicas.get_or_insert(nodes.clamp(1, DEFAULT_REPLICAS));
+        settings.partitions.get_or_insert(default_partitions(&cluster));
         admin.validate_topic(&settings.target(probe_topic), &settings.topic_configs)?;
 
         let steps = settings.steps(&topic_prefix);
@@ -179,6 +180,15 @@ impl SuitePlan {
         let ms = self.cluster.settings.get(name)?.parse().ok()?;
         Some(Duration::from_millis(ms))
     }
+}
+
+/// Returns a partition for each of the cluster's cores, but at least [`PARTITIONS_MIN`]. A node that
+/// has not reported its cores yet counts as the largest of the others.
+pub(super) fn default_partitions(cluster: &ClusterDescription) -> i32 {
+    let unreported = cluster.node_count.unwrap_or(0).saturating_sub(cluster.cores.len());
+    let largest = cluster.cores.iter().copied().max().unwrap_or(0);
+    let cores = cluster.cores.iter().sum::<usize>() + unreported * largest;
+    i32::try_from(cores).unwrap_or(i32::MAX).max(PARTITIONS_MIN)
 }
 
 /// Checks the settings that need no cluster.

@@ -133,18 +133,14 @@ impl SuiteResult {
             ("seconds per run", settings.duration.as_secs_f64().to_string()),
             (WARM_UP, "0".to_owned()),
             ("disk limit", format_bytes(settings.disk_bytes)),
+            ("generators", settings.generators.len().max(1).to_string()),
             ("generator: pinned", pinned),
             (ON_LOOPBACK, on_loopback.to_owned()),
             ("generator: version", env!("CARGO_PKG_VERSION").to_owned()),
         ];
         let mut conditions =
             BTreeMap::from(conditions.map(|(name, value)| (name.to_owned(), value)));
-        for (name, value) in select_facts(environment, &HOST_FACTS) {
-            // The load average always differs. The report of each run has it.
-            if name != "load average" {
-                conditions.insert(format!("generator: {name}"), value);
-            }
-        }
+        conditions.extend(host_conditions(environment));
 
         Self {
             format: SUITE_FORMAT,
@@ -196,6 +192,9 @@ impl SuiteResult {
         }
         self.durability.extend(outcome.durability);
         self.conditions.insert(NICENESS.to_owned(), outcome.generator.niceness.to_string());
+        if let Some(first) = outcome.generators.first() {
+            self.conditions.extend(host_conditions(&first.environment));
+        }
 
         if !outcome.held {
             outcome.publish_latency_us = None;
@@ -339,6 +338,14 @@ impl SuiteResult {
     pub(super) fn catch_up(&self) -> Option<CatchUpResult> {
         self.runs.iter().find_map(|run| run.catch_up)
     }
+}
+
+/// Returns the conditions that describe a generator's host.
+fn host_conditions(environment: &Value) -> Vec<(String, String)> {
+    let facts = select_facts(environment, &HOST_FACTS).into_iter();
+    // The load average always differs. The report of each run has it.
+    let lasting = facts.filter(|(name, _)| *name != "load average");
+    lasting.map(|(name, value)| (format!("generator: {name}"), value)).collect()
 }
 
 impl SuiteRun {

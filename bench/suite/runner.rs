@@ -12,7 +12,6 @@ use super::steps::{SuiteLoad, SuiteStep};
 use super::topics::{DiskAccount, SuiteTopics};
 use crate::driver::kafka::KafkaAdmin;
 use crate::host::cpu_ticks::CpuTicks;
-use crate::load::budget::RequestBudget;
 use crate::output::{earlier, files};
 use crate::run::single::{RunExtras, run_with};
 use crate::{Error, ErrorKind, RunOutcome, StopSignal, clock, environment};
@@ -97,7 +96,8 @@ impl SuiteRunner<'_> {
             }
             disk.add(step.bytes_max());
 
-            let ticks_before = CpuTicks::read();
+            // This machine's steal says nothing of remote generators.
+            let ticks_before = CpuTicks::read().filter(|_| step.settings.generators.is_empty());
             let (outcome, catch_up) = match &step.backlog {
                 Some(backlog) => {
                     let (outcome, catch_up) = self.run_catch_up(step, backlog)?;
@@ -146,7 +146,7 @@ impl SuiteRunner<'_> {
 
         let extras = RunExtras {
             environment: Some(self.environment.clone()),
-            budget: RequestBudget::new(step.requests_max),
+            requests_max: Some(step.requests_max),
             backlog: step.backlog.as_ref().map(|backlog| backlog.settings.target.clone()),
         };
         let outcome = run_with(&step.settings, &extras, self.command, self.stop, &mut |line| {

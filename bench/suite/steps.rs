@@ -25,6 +25,8 @@ const RECORD_OVERHEAD_BYTES: usize = 12;
 const LEAD_IN_DIVISOR: u32 = 10;
 /// The lead-in of a closed loop is so short that only this speed would use up its disk space.
 const BYTES_PER_S_MAX: f64 = 20e9;
+/// The default number of partitions, unless the cluster reports more cores.
+pub(super) const PARTITIONS_MIN: i32 = 64;
 
 /// The configuration of a suite.
 #[derive(Clone, Debug)]
@@ -35,6 +37,9 @@ pub struct SuiteSettings {
     pub name: Option<String>,
     /// The replication factor. The default is 3, or the number of brokers if that is lower.
     pub replicas: Option<i16>,
+    /// The partitions of the loads that have no fixed number. The default is one for each of the
+    /// cluster's cores, but at least 64.
+    pub partitions: Option<i32>,
     /// Settings for all topics of the suite.
     pub topic_configs: Vec<(String, String)>,
     /// The loads to run, or none for all.
@@ -49,6 +54,8 @@ pub struct SuiteSettings {
     pub disk_bytes: u64,
     /// The CPUs for the generator's threads, or none to leave them unpinned.
     pub pin: Vec<usize>,
+    /// The commands that start the generators, as in [`RunSettings::generators`].
+    pub generators: Vec<String>,
     pub out: PathBuf,
 }
 
@@ -100,13 +107,13 @@ impl SuiteSettings {
         steps
     }
 
-    /// Returns the cluster with the topic `topic`, which has a partition for each of 64 cores.
+    /// Returns the cluster with the topic `topic`.
     pub(super) fn target(&self, topic: String) -> BenchTarget {
         BenchTarget {
             driver: Driver::Kafka,
             bootstrap: self.bootstrap.clone(),
             topic,
-            partitions: 64,
+            partitions: self.partitions.unwrap_or(PARTITIONS_MIN),
             replicas: self.replicas,
             request_timeout: Duration::from_secs(30),
             security: self.security.clone(),
@@ -123,8 +130,11 @@ struct StepBuilder<'a> {
 impl StepBuilder<'_> {
     /// Returns the run from which all others are derived: full batches in a closed loop.
     fn base(&self, name: &str, load: Option<SuiteLoad>) -> SuiteStep {
+        let target = self.suite.target(format!("{}{name}", self.topic_prefix));
+        // The connections grow with the partitions, so that they fill a larger cluster.
+        let scale = target.partitions.max(PARTITIONS_MIN).unsigned_abs() as usize;
         let settings = RunSettings {
-            target: self.suite.target(format!("{}{name}", self.topic_prefix)),
+            target,
             load: LoadSettings {
                 rate: ProduceRate::Max,
                 arrivals: Arrivals::Uniform,
@@ -133,15 +143,16 @@ impl StepBuilder<'_> {
                 key_bytes: 0,
                 batch: BATCH_RECORDS_MAX,
                 compression: Codec::None,
-                connections: 32,
+                connections: scale / 2,
                 // The default of Java's producer.
                 in_flight: 5,
-                consumers: 16,
+                consumers: scale / 4,
             },
             mode: RunMode::Produce,
             duration: self.suite.duration,
             warmup: Duration::ZERO,
             pin: self.suite.pin.clone(),
+            generators: self.suite.generators.clone(),
             during: None,
             out: self.suite.out.join("runs").join(name),
         };
@@ -195,16 +206,16 @@ impl StepBuilder<'_> {
 
     /// The backlog has a topic of its own, so that retention can never overtake the consumer.
     fn catch_up(&self) -> SuiteStep {
-        const PARTITIONS: i32 = 8;
+        let partitions = i32::try_from(self.suite.generators.len()).unwrap_or(i32::MAX).max(8);
 
         let mut step = self.base("catch-up", Some(SuiteLoad::CatchUp));
         step.use_fixed_rate(25_000);
         step.settings.mode = RunMode::CatchUp;
-        step.settings.target.partitions = PARTITIONS;
+        step.settings.target.partitions = partitions;
         step.settings.load.consumers = 1;
 
         let mut backlog = self.base("backlog", None);
-        backlog.settings.target.partitions = PARTITIONS;
+        backlog.settings.target.partitions = partitions;
         let backlog_bytes = self.suite.disk_bytes / 4;
         step.backlog = Some(Box::new(backlog.within(backlog_bytes)));
         step.within(self.suite.disk_bytes - backlog_bytes)

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::comparison::warnings;
 use super::page::{chart_caption, latency_charts};
+use super::plan::default_partitions;
 use super::result::names_this_machine;
 use super::runner::{deleted_within, is_saturated};
 use crate::payload::BatchTemplate;
@@ -18,6 +19,7 @@ fn plan(disk_bytes: u64) -> SuitePlan {
         security: corelog_connect::Security::plaintext(),
         name: None,
         replicas: Some(1),
+        partitions: None,
         topic_configs: Vec::new(),
         only: Vec::new(),
         rates: Vec::new(),
@@ -25,6 +27,7 @@ fn plan(disk_bytes: u64) -> SuitePlan {
         warmup: Duration::from_secs(120),
         disk_bytes,
         pin: Vec::new(),
+        generators: Vec::new(),
         out: "out".into(),
     };
     SuitePlan {
@@ -183,4 +186,12 @@ fn each_spelling_of_a_local_address_names_this_machine() {
         assert!(names_this_machine(address), "{address}");
     }
     assert!(!names_this_machine("without a port"));
+}
+
+#[test]
+fn each_core_of_a_large_cluster_gets_a_partition() {
+    for (nodes, cores, expected) in [(3, vec![], 64), (3, vec![8; 3], 64), (9, vec![40; 8], 360)] {
+        let cluster = ClusterDescription { node_count: Some(nodes), cores, ..Default::default() };
+        assert_eq!(default_partitions(&cluster), expected);
+    }
 }

@@ -4,6 +4,7 @@
 //! Subjects are those of the default context, and may be aliases. Soft-deleted versions don't
 //! count.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,15 +33,6 @@ const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The most lookups that run at a time. Further ones get no result.
 const LOOKUPS_MAX: usize = 256;
 
-/// How much of the registry's history this node has read for a lookup.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Freshness {
-    Current,
-    /// The topic is a mirror, whose source may have newer schemas.
-    Mirrored,
-    Outdated,
-}
-
 impl Registry {
     /// Makes this registry answer the lookups of the broker's core. Call it on each core.
     pub fn serve_lookups(&self, broker: &Broker) {
@@ -59,25 +51,31 @@ impl Registry {
     }
 
     async fn judge_all(&self, uses: &[SchemaUse]) -> Vec<SchemaVerdict> {
-        let freshness = timeout(CATCH_UP_WAIT_MAX, self.refresh()).await;
-        let freshness = freshness.ok().and_then(Result::ok).unwrap_or(Freshness::Outdated);
+        let is_current = matches!(timeout(CATCH_UP_WAIT_MAX, self.refresh()).await, Ok(Ok(true)));
+        let if_absent =
+            if is_current { SchemaVerdict::Unregistered } else { SchemaVerdict::Unknown };
 
         let mut verdicts = Vec::new();
         for schema_use in uses {
-            let verdict = self.judge(schema_use, freshness).await;
-            verdicts.push(verdict.unwrap_or(SchemaVerdict::Unknown));
+            verdicts.push(match self.is_registered(schema_use).await {
+                Ok(true) => SchemaVerdict::Registered,
+                Ok(false) => if_absent,
+                Err(_) => SchemaVerdict::Unknown,
+            });
         }
         verdicts
     }
 
-    async fn refresh(&self) -> Result<Freshness> {
+    /// Reads the newest records of `_schemas`, and returns whether they are the whole registry. The
+    /// source of a mirror may have newer ones.
+    async fn refresh(&self) -> Result<bool> {
         self.follower().catch_up().await?;
         let image = self.follower().image().await?;
         let is_mirror = image.topic_named(SCHEMAS_TOPIC).is_some_and(|topic| topic.is_mirror());
-        Ok(if is_mirror { Freshness::Mirrored } else { Freshness::Current })
+        Ok(!is_mirror)
     }
 
-    async fn judge(&self, schema_use: &SchemaUse, freshness: Freshness) -> Result<SchemaVerdict> {
+    async fn is_registered(&self, schema_use: &SchemaUse) -> Result<bool> {
         let SchemaUse { topic, part, strategy, schema } = schema_use;
         let subjects = match strategy {
             SubjectStrategy::Topic => vec![format!("{topic}-{}", part.name())],
@@ -88,26 +86,35 @@ impl Registry {
             }
         };
 
-        let verdict = self.follower().read_memory(|state| {
-            if subjects.iter().any(|subject| has_version(state, subject, *schema)) {
-                return SchemaVerdict::Registered;
-            }
-            match freshness {
-                Freshness::Current => SchemaVerdict::Unregistered,
-                Freshness::Mirrored if known_id(state, *schema).is_some() => {
-                    SchemaVerdict::Unregistered
-                }
-                Freshness::Mirrored | Freshness::Outdated => SchemaVerdict::Unknown,
-            }
-        });
-        verdict.ok_or_else(still_loading)
+        let has_any = |state: &RegistryState| {
+            subjects.iter().any(|subject| has_version(state, subject, *schema))
+        };
+        self.follower().read_memory(has_any).ok_or_else(still_loading)
     }
 
-    /// Returns the names that the strategies by record give to a schema. An unknown or invalid
-    /// schema has none.
+    /// Returns the names that the strategies by record give to the schemas with an id or a GUID.
+    /// All contexts count, because an alias may lead into any.
     async fn record_names(&self, key: SchemaKey) -> Result<Vec<String>> {
+        let ids = self.follower().read_memory(|state| match key {
+            SchemaKey::Id(id) => {
+                let contexts = BTreeSet::from_iter(state.used_contexts().chain([""]));
+                Vec::from_iter(contexts.into_iter().map(|context| (context.to_owned(), id)))
+            }
+            SchemaKey::Guid(guid) => Vec::from_iter(state.ids_with_guid(Guid(guid))),
+        });
+
+        let mut names = Vec::new();
+        for id in ids.ok_or_else(still_loading)? {
+            names.extend(self.record_names_of(&id).await?);
+        }
+        Ok(names)
+    }
+
+    /// Returns the names of one schema for [`Self::record_names`]. An unknown or invalid schema has
+    /// none.
+    async fn record_names_of(&self, id: &SchemaId) -> Result<Vec<String>> {
         let found = self.follower().read_memory(|state| {
-            let (subject, version) = state.versions_with_id(&known_id(state, key)?).next()?;
+            let (subject, version) = state.versions_with_id(id).next()?;
             Some((subject.to_owned(), Arc::clone(&version.schema)))
         });
         let Some((subject, schema)) = found.ok_or_else(still_loading)? else {
@@ -135,15 +142,6 @@ impl Registry {
         };
         Ok(schema.record_names.get_or_init(|| names).clone())
     }
-}
-
-/// Returns the id of a stored schema that a record's id or GUID names.
-fn known_id(state: &RegistryState, key: SchemaKey) -> Option<SchemaId> {
-    let id = match key {
-        SchemaKey::Id(id) => (String::new(), id),
-        SchemaKey::Guid(guid) => state.ids_with_guid(Guid(guid)).into_iter().next()?,
-    };
-    state.versions_with_id(&id).next().is_some().then_some(id)
 }
 
 /// Returns whether a subject, or the one for which it is an alias, has a version with this schema.

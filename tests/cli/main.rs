@@ -6,6 +6,7 @@ mod advice;
 mod authority;
 mod authorization;
 mod bench;
+mod bench_generators;
 mod bench_suite;
 mod bundle;
 mod causes;

@@ -10,6 +10,7 @@ use corelog_bench::{
     RunOutcome, RunSettings, StopSignal, SuiteResult, SweepPoint, SweepRates,
 };
 
+use super::generator::BenchGeneratorArgs;
 use super::invocation::{
     print_report_path, redacted_command_line, to_command_error, with_security_fallback,
 };
@@ -42,6 +43,7 @@ enum BenchCommand {
     Compare(BenchCompareArgs),
     Floor(BenchFloorArgs),
     Env(BenchEnvArgs),
+    Generator(BenchGeneratorArgs),
 }
 
 /// Measure latency at several rates. Without --rates, the rate starts at --from and doubles until
@@ -165,6 +167,8 @@ impl BenchArgs {
                 run(async move { print_json(&corelog_bench::environment(&command.dir)) })
             }
             BenchCommand::Floor(command) => run(run_interruptible(move |stop| command.run(stop))),
+            // Ctrl-C is meant for the command that started the generator, which then stops it.
+            BenchCommand::Generator(command) => run(run_interruptible(move |_| command.run())),
         }
     }
 }

@@ -80,9 +80,27 @@ pub(crate) struct BenchLoadArgs {
     /// The number of consumer connections.
     #[arg(long, value_name = "C", default_value_t = 1)]
     consumers: usize,
+    #[command(flatten)]
+    generators: GeneratorArgs,
+}
+
+/// The flags that say where a load is generated.
+#[derive(Args)]
+pub(super) struct GeneratorArgs {
     /// CPUs for the threads of the benchmark, round-robin, such as 0,2-3.
     #[arg(long, value_name = "CPUS", value_parser = parse_cpu_list)]
     pin: Option<CpuList>,
+    /// A shell command that runs corelog on a machine that generates the load, such as
+    /// 'ssh load1 corelog'. Repeat it to divide the rate, the partitions and the connections among
+    /// several. Each logs in with the client settings of its own machine.
+    #[arg(long = "generator", value_name = "COMMAND")]
+    pub(super) commands: Vec<String>,
+}
+
+impl GeneratorArgs {
+    pub(super) fn pinned_cpus(&self) -> Vec<usize> {
+        self.pin.clone().map(|cpus| cpus.0).unwrap_or_default()
+    }
 }
 
 /// The values of `--driver`.
@@ -135,9 +153,9 @@ enum ModeArg {
 
 /// The CPUs of `--pin`. It is a newtype, because clap would take a `Vec` for a repeated flag.
 #[derive(Clone)]
-pub(super) struct CpuList(pub(super) Vec<usize>);
+struct CpuList(Vec<usize>);
 
-pub(super) fn parse_cpu_list(text: &str) -> Result<CpuList, String> {
+fn parse_cpu_list(text: &str) -> Result<CpuList, String> {
     parse_cpus(text).map(CpuList)
 }
 
@@ -204,7 +222,8 @@ impl BenchLoadArgs {
             },
             duration: self.duration,
             warmup: self.warmup,
-            pin: self.pin.map(|cpus| cpus.0).unwrap_or_default(),
+            pin: self.generators.pinned_cpus(),
+            generators: self.generators.commands,
             during,
             out,
         };

@@ -9,7 +9,7 @@ use corelog_bench::{Driver, StopSignal, SuiteLoad, SuitePlan, SuiteSettings, Tex
 use super::invocation::{
     print_report_path, redacted_command_line, to_command_error, with_security_fallback,
 };
-use super::load::{CpuList, parse_cpu_list, resolve_driver_route};
+use super::load::{GeneratorArgs, resolve_driver_route};
 use crate::connection::credentials::CredentialArgs;
 use crate::connection::flags::BOOTSTRAP_ALIASES;
 use crate::output::error::CommandError;
@@ -61,12 +61,15 @@ pub(super) struct BenchSuiteArgs {
     /// The replication factor. Default: 3, or the number of brokers if that is lower.
     #[arg(long, visible_alias = "replication-factor", value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
+    /// The partitions of the loads latency, max-rate and keys. Default: one for each core that the
+    /// cluster reports, but at least 64.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
     /// A setting for all topics, such as flush.messages=1. May be repeated.
     #[arg(short = 'c', long, value_name = "KEY=VALUE", value_parser = parse_topic_config)]
     topic_config: Vec<(String, String)>,
-    /// CPUs for the threads of the benchmark, round-robin, such as 0,2-3.
-    #[arg(long, value_name = "CPUS", value_parser = parse_cpu_list)]
-    pin: Option<CpuList>,
+    #[command(flatten)]
+    generators: GeneratorArgs,
 }
 
 /// The values of `--only`.
@@ -114,13 +117,15 @@ impl BenchSuiteArgs {
                 security,
                 name: self.name.clone(),
                 replicas: self.replicas,
+                partitions: self.partitions,
                 topic_configs: self.topic_config.clone(),
                 only: self.only.iter().copied().map(SuiteLoad::from).collect(),
                 rates: self.rates.clone(),
                 duration: self.duration,
                 warmup: self.warmup,
                 disk_bytes: self.disk as u64,
-                pin: self.pin.clone().map(|cpus| cpus.0).unwrap_or_default(),
+                pin: self.generators.pinned_cpus(),
+                generators: self.generators.commands.clone(),
                 out: out.clone(),
             })
         })?;

@@ -22,7 +22,7 @@ impl AcceptedBatches {
         let is_open = |batch: &AcceptedBatch| {
             batch.schemas.as_deref().is_some_and(|schemas| {
                 !schemas.iter().all(|(schema, _)| verifier.is_confirmed(*schema))
-                    || verifier.follows_undecided(batch.key, batch.producer())
+                    || verifier.has_undecided(batch.key, batch.producer())
             })
         };
         self.has_lent_checks() || self.accepted.iter().any(is_open)
@@ -76,7 +76,7 @@ impl AcceptedBatch {
         let Some(schemas) = self.schemas.as_deref() else {
             return Ok(());
         };
-        if verifier.follows_undecided(self.key, self.producer()) {
+        if verifier.refuse_behind_undecided(self.key, self.producer()) {
             return Err(undecided());
         }
 

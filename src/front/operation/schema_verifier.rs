@@ -28,9 +28,6 @@ pub(super) const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// The most confirmations of one listener on one core. They take about 1 MiB.
 const CONFIRMATIONS_MAX: usize = 16_384;
 
-/// How long the batches behind an undecided one are refused, unless that one is sent again. They
-/// were in flight with it, so they arrive soon.
-const UNDECIDED_LIFETIME: Duration = Duration::from_secs(10);
 /// The most undecided batches that are remembered.
 const UNDECIDED_BATCHES_MAX: usize = 4096;
 
@@ -56,8 +53,14 @@ struct VerifierState {
     confirmed: BTreeMap<TopicSchema, Monotonic>,
     /// The schemas for the next renewal. A task is waiting to take them, unless there are none.
     to_renew: BTreeSet<TopicSchema>,
-    /// The base sequence and the time of each producer's batch that was refused as undecided.
-    undecided: BTreeMap<(PartitionKey, ProducerId, ProducerEpoch), (i32, Monotonic)>,
+    undecided: BTreeMap<(PartitionKey, ProducerId, ProducerEpoch), UndecidedBatch>,
+}
+
+/// A producer's batch that was refused because no registry decided on its schemas.
+struct UndecidedBatch {
+    refused_at: Monotonic,
+    /// The base sequence of this batch, or of the last one that was refused for following it.
+    last_refused: i32,
 }
 
 impl SchemaVerifier {
@@ -103,39 +106,49 @@ impl SchemaVerifier {
         verdicts
     }
 
-    /// Returns whether an earlier batch of this producer was refused as undecided, and has not been
-    /// sent again. A partition that has forgotten the producer would accept the later batch first.
-    pub(super) fn follows_undecided(&self, key: PartitionKey, producer: BatchProducer) -> bool {
-        let entry = (key, producer.id, producer.epoch);
-        self.state.with(|state| {
-            let Some(&(sequence, refused_at)) = state.undecided.get(&entry) else {
-                return false;
-            };
+    /// Returns whether a batch of this producer was refused as undecided, and may not have been sent
+    /// again.
+    pub(super) fn has_undecided(&self, key: PartitionKey, producer: BatchProducer) -> bool {
+        self.state.with(|state| state.undecided.contains_key(&(key, producer.id, producer.epoch)))
+    }
 
-            let follows = is_later_sequence(producer.base_sequence, sequence)
-                && self.now().since(refused_at) < UNDECIDED_LIFETIME;
-            if !follows {
-                state.undecided.remove(&entry);
+    /// Returns whether a batch must be refused, because it may have been in flight behind an
+    /// undecided one. A partition that has forgotten the producer would accept it first.
+    ///
+    /// A producer repeats its batches in order. So any repetition ends the refusals, also if the
+    /// undecided batch itself has gone to another core.
+    pub(super) fn refuse_behind_undecided(
+        &self,
+        key: PartitionKey,
+        producer: BatchProducer,
+    ) -> bool {
+        let entry = (key, producer.id, producer.epoch);
+        self.state.with(|state| match state.undecided.get_mut(&entry) {
+            Some(batch) if is_later_sequence(producer.base_sequence, batch.last_refused) => {
+                batch.last_refused = producer.base_sequence;
+                true
             }
-            follows
+            _ => {
+                state.undecided.remove(&entry);
+                false
+            }
         })
     }
 
-    /// Remembers a batch that was refused as undecided, for [`Self::follows_undecided`].
+    /// Remembers a batch that was refused as undecided, for [`Self::refuse_behind_undecided`].
     pub(super) fn record_undecided(&self, key: PartitionKey, producer: BatchProducer) {
         if producer.id == ProducerId::NONE {
             return;
         }
 
-        let now = self.now();
+        let batch = UndecidedBatch { refused_at: self.now(), last_refused: producer.base_sequence };
         self.state.with(|VerifierState { undecided, .. }| {
-            if undecided.len() >= UNDECIDED_BATCHES_MAX {
-                undecided.retain(|_, (_, refused_at)| now.since(*refused_at) < UNDECIDED_LIFETIME);
+            if undecided.len() >= UNDECIDED_BATCHES_MAX
+                && let Some((&oldest, _)) = undecided.iter().min_by_key(|(_, old)| old.refused_at)
+            {
+                undecided.remove(&oldest);
             }
-            if undecided.len() >= UNDECIDED_BATCHES_MAX {
-                undecided.clear();
-            }
-            undecided.insert((key, producer.id, producer.epoch), (producer.base_sequence, now));
+            undecided.insert((key, producer.id, producer.epoch), batch);
         });
     }
 

@@ -13,6 +13,7 @@ use super::choice::{HistoryChoices, HistoryRule};
 use super::history::{PartitionHistory, PartitionObjects};
 use super::history_search::find_histories;
 use super::source::SourceBucket;
+use crate::rules::settings::VALIDATION_SETTINGS;
 use crate::wait::join_bounded;
 use crate::{Error, ErrorKind, HistorySummary};
 
@@ -95,6 +96,8 @@ impl RestoreOptions {
     /// Returns the settings of the restored topic.
     fn restored_settings(&self, old: &TopicSummary) -> Vec<(String, String)> {
         let mut settings: BTreeMap<_, _> = old.settings.iter().cloned().collect_tree();
+        // This cluster's registry may be another, or none, so its producers' ids would be refused.
+        settings.retain(|name, _| !VALIDATION_SETTINGS.as_flattened().contains(&name.as_str()));
         // Tiering has implied this policy, and the new cluster's default may be to compact.
         settings.entry("cleanup.policy".to_owned()).or_insert_with(|| "delete".to_owned());
 

@@ -65,6 +65,11 @@ fn each_strategy_accepts_only_the_versions_of_its_subject() {
     client.ok("DELETE /subjects/plain-value/versions/2", &Value::Null);
     assert!(!accepts(address, "plain", deleted));
 
+    // An alias may lead into another context, also under a strategy by record.
+    let (staged, _) = client.register(":.staging:shop.Cart", &record("shop.Cart", &[]));
+    client.ok("PUT /config/shop.Cart", &json!({ "alias": ":.staging:shop.Cart" }));
+    assert!(accepts(address, "typed", staged));
+
     // A GUID may stand in place of an id, and a subject may be an alias.
     create_topic(address, "aliased", "Topic");
     client.ok("PUT /config/aliased-value", &json!({ "alias": "shop.Order" }));

@@ -258,6 +258,8 @@ fn a_forgotten_producer_keeps_its_order_after_an_undecided_batch() {
         registry.undecided_count.set(1);
         let batches = [sequenced(1, 2), sequenced(2, 1), sequenced(3, 2)];
         assert_eq!(client.produce("t", 0, &batches[0]).await.0, RETRY);
+        // A quota may hold back the batches that were in flight with it.
+        node.runtime().sleep(25 * SECOND).await;
         assert_eq!(pipeline(&mut client, &batches[1..]).await, [(RETRY, -1); 2]);
 
         assert_eq!(pipeline(&mut client, &batches).await, [(NONE, 2), (NONE, 3), (NONE, 4)]);
