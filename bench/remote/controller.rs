@@ -237,14 +237,14 @@ fn connect(number: usize, command: &str, stop: &StopSignal) -> Result<GeneratorL
 
 /// Asks a generator for its time, which is assumed to be read in the middle of the round trip.
 fn measure_clock(link: &mut GeneratorLink, stop: &StopSignal) -> Result<ClockOffset, Error> {
-    let asked = clock::now();
-    link.send(&Order::TellTime);
+    let sent_at = clock::now();
+    link.send(&Order::ReportTime);
     let Report::Time { now_ns } = receive_before_start(link, stop)? else {
         return Err(out_of_turn(link));
     };
 
-    let round_trip = clock::now().since(asked);
-    Ok(ClockOffset { ahead_ns: now_ns.wrapping_sub((asked + round_trip / 2).0), round_trip })
+    let round_trip = clock::now().since(sent_at);
+    Ok(ClockOffset { ahead_ns: now_ns.wrapping_sub((sent_at + round_trip / 2).0), round_trip })
 }
 
 fn receive_before_start(link: &GeneratorLink, stop: &StopSignal) -> Result<Report, Error> {

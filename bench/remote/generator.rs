@@ -89,7 +89,7 @@ impl AssignedLoad {
 fn wait_for_start() -> Result<Monotonic, Error> {
     loop {
         match receive()? {
-            Order::TellTime => send(&Report::Time { now_ns: clock::now().0 })?,
+            Order::ReportTime => send(&Report::Time { now_ns: clock::now().0 })?,
             Order::Start { at_ns } => return Ok(Monotonic(at_ns)),
             Order::Prepare(_) => return Err(order_error("gave its orders out of turn")),
         }

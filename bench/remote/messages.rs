@@ -20,7 +20,7 @@ const QUOTED_CHARS_MAX: usize = 80;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Order {
     Prepare(Box<LoadOrder>),
-    TellTime,
+    ReportTime,
     /// Start the load at this time of the generator's monotonic clock.
     Start {
         at_ns: u64,

@@ -182,8 +182,8 @@ impl SuitePlan {
     }
 }
 
-/// Returns a partition for each of the cluster's cores, but at least [`PARTITIONS_MIN`]. A node that
-/// has not reported its cores yet counts as the largest of the others.
+/// Returns a partition for each of the cluster's cores, but at least [`PARTITIONS_MIN`]. A node
+/// that has not reported its cores yet counts as the largest of the others.
 pub(super) fn default_partitions(cluster: &ClusterDescription) -> i32 {
     let unreported = cluster.node_count.unwrap_or(0).saturating_sub(cluster.cores.len());
     let largest = cluster.cores.iter().copied().max().unwrap_or(0);

@@ -33,7 +33,8 @@ pub struct RecoveryConsent {
     pub numbering: OffsetNumbering,
     /// Whether a tiered partition may start empty, although the bucket may have its records.
     pub allows_empty_start: bool,
-    /// Whether partitions may start empty although other data directories of this machine have them.
+    /// Whether partitions may start empty although other data directories of this machine have
+    /// them.
     pub leaves_other_directories: bool,
 }
 

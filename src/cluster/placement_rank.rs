@@ -10,8 +10,8 @@ use crate::{MetadataImage, ObservedState};
 /// The rank of a node as the location of an additional replica of a partition. Smaller is better.
 ///
 /// The fields are compared in the order of the planner's goals. The first three protect the quorum
-/// and follow the operator's requests. Then come racks and machines, and then disk usage. The caller
-/// breaks ties by replica counts.
+/// and follow the operator's requests. Then come racks and machines, and then disk usage. The
+/// caller breaks ties by replica counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct PlacementRank {
     is_unreachable: bool,

@@ -122,9 +122,7 @@ pub const SETTING_KEYS: &[SettingKey] = &[
         "name of this node's server; replicas go to different ones (by host name and machine id)",
         |s, v| {
             if !(1..=MACHINE_NAME_BYTES_MAX).contains(&v.len()) {
-                return Err(
-                    format!("a machine's name has 1 to {MACHINE_NAME_BYTES_MAX} bytes").into()
-                );
+                return Err(format!("a machine's name has 1 to {MACHINE_NAME_BYTES_MAX} bytes"));
             }
             s.machine = Some(v.to_owned());
             Ok(())

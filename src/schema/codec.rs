@@ -26,7 +26,8 @@ impl RecordCodec {
     }
 
     /// Returns a payload as JSON on one line. `payload` is what
-    /// [`corelog_record::split_record`] returns. For Protobuf, it begins with the indexes of its message.
+    /// [`corelog_record::split_record`] returns. For Protobuf, it begins with the indexes of its
+    /// message.
     ///
     /// # Errors
     /// If the payload doesn't match the schema, has bytes left over, or exceeds a limit.

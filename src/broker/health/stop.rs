@@ -1,4 +1,5 @@
-//! Decides whether nodes may stop together: every Raft group with a replica there must stay available.
+//! Decides whether nodes may stop together: every Raft group with a replica there must stay
+//! available.
 //!
 //! A remaining replica counts only if its node has just reported it as usable, and its leader has
 //! just reported it as caught up.

@@ -20,15 +20,16 @@ use crate::output::print::{print, print_json};
 use crate::output::terminal::abbreviate_list;
 use crate::values::nodes::format_node_ids;
 
-/// Check whether a node, or several together, can be stopped safely now. Exits with 0 if so, 1 if not, and 3 if no broker
-/// was reached.
+/// Check whether a node, or several together, can be stopped safely now. Exits with 0 if so, 1 if
+/// not, and 3 if no broker was reached.
 #[derive(Args)]
 pub(super) struct MayStopArgs {
     /// The nodes' ids, such as those of one server: 'corelog cluster info' shows them.
     #[arg(value_name = "NODE", required = true, value_delimiter = ',')]
     ids: Vec<i32>,
     /// Accept that partitions which need all their replicas pause: those with one or two replicas,
-    /// or whose min.insync.replicas requires all, or whose majority is on these nodes. Their other replicas must be in sync.
+    /// or whose min.insync.replicas requires all, or whose majority is on these nodes. Their other
+    /// replicas must be in sync.
     #[arg(long)]
     accept_pause: bool,
     #[command(flatten)]

@@ -142,7 +142,8 @@ pub(super) fn cancel_drain(
         // Revert only one new replica. The others replace another drained node, or raise the
         // replication factor.
         let added = nodes.iter_mut().filter(|new| !current.contains(new));
-        // A new node in the same rack, or on the same machine, was chosen as this node's replacement.
+        // A new node in the same rack, or on the same machine, was chosen as this node's
+        // replacement.
         let rank = |new: NodeId| {
             let nearness = image.neighbours(node, &[new]);
             (Reverse(nearness), observed.is_reachable(new))

@@ -82,8 +82,8 @@ fn best_quorum(
     })
 }
 
-/// Returns whether the quorum survives the loss of any one rack, whether it survives that of any one
-/// machine, and how many more nodes it can lose.
+/// Returns whether the quorum survives the loss of any one rack, whether it survives that of any
+/// one machine, and how many more nodes it can lose.
 ///
 /// In this order, three voters in three racks rank above five of which three share a rack.
 fn fault_tolerance(

@@ -1,5 +1,5 @@
-//! Moves apart replicas that share a rack or a machine, as they may after a drain, an outage, or the
-//! addition of a rack or a machine.
+//! Moves apart replicas that share a rack or a machine, as they may after a drain, an outage, or
+//! the addition of a rack or a machine.
 //!
 //! Each move lowers the number of pairs of a partition's replicas that share a rack, or else keeps
 //! it and lowers the pairs that share a machine. If no single move does that, no other choice of

@@ -106,8 +106,8 @@ impl SchemaVerifier {
         verdicts
     }
 
-    /// Returns whether a batch of this producer was refused as undecided, and may not have been sent
-    /// again.
+    /// Returns whether a batch of this producer was refused as undecided, and may not have been
+    /// sent again.
     pub(super) fn has_undecided(&self, key: PartitionKey, producer: BatchProducer) -> bool {
         self.state.with(|state| state.undecided.contains_key(&(key, producer.id, producer.epoch)))
     }

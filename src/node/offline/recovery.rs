@@ -53,9 +53,9 @@ pub struct RecoveryReport {
 /// Without lost nodes, nothing is changed. `rt` must be the runtime of a core.
 ///
 /// # Errors
-/// If the lost nodes don't match the members, one of them still runs, a partition that the bucket or
-/// this machine has would start empty without consent, or the disk fails or is too full. An interrupted recovery can be
-/// repeated.
+/// If the lost nodes don't match the members, one of them still runs, a partition that the bucket
+/// or this machine has would start empty without consent, or the disk fails or is too full. An
+/// interrupted recovery can be repeated.
 pub fn recover<'a>(
     rt: &'a Runtime,
     dir: &'a Path,

@@ -170,7 +170,8 @@ fn may_describe_topic(call: &KafkaCall, image: &MetadataImage, topic: &str) -> b
     )
 }
 
-/// Checks whether `nodes` can be stopped safely. Returns `None` if there is none, or one is unknown.
+/// Checks whether `nodes` can be stopped safely. Returns `None` if there is none, or one is
+/// unknown.
 async fn check_may_stop(call: &KafkaCall, nodes: &[NodeId]) -> Option<StopVerdict> {
     let broker = &call.context.broker;
     if nodes.is_empty()
