@@ -154,12 +154,12 @@ static DEFINITIONS: &[ConfigDefinition] = &[
          the header's largest timestamp is trusted."),
     dynamic("corelog.durability", String, Some("disk"), OneOf(DURABILITIES),
         "The durability of topics that have none of their own: disk, written or memory."),
-    dynamic(ConnectionLimits::PER_USER, Int, Some("2147483647"), Range(1, INT_MAX),
-        "How many connections one principal may have to a node that enforces ACLs. Super users \
-         have no limit."),
     dynamic(MAINTENANCE_ENABLE, Boolean, Some("false"), Any,
         "Whether the broker leads only the partitions that no other can lead. It is set for one \
          broker, by 'corelog cluster maintenance'."),
+    dynamic(ConnectionLimits::PER_USER, Int, Some("2147483647"), Range(1, INT_MAX),
+        "How many connections one principal may have to a node that enforces ACLs. Super users \
+         have no limit."),
     at_startup("default.replication.factor", Int, Some("1"), Range(1, 32_767),
         "The replication factor of a topic that is created without one. The default is 3 as soon \
          as the cluster has ever had three members."),
