@@ -183,9 +183,11 @@ pub(super) async fn lose_majority(
     let lost = lost?.join(",");
 
     let data = cluster.members[0].setup().data_dir.clone();
-    history.record_fault(format!("corelog log recover {data:?} --lost {lost}"));
-    let output =
-        cluster.run_corelog(["log", "recover", &data.to_string_lossy(), "--lost", &lost])?;
+    let data = data.to_string_lossy();
+    // All nodes run on this machine, and the directories of the others count as lost.
+    let command = ["log", "recover", &data, "--lost", &lost, "--only-this-directory"];
+    history.record_fault(format!("corelog {}", command.join(" ")));
+    let output = cluster.run_corelog(command)?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
         return Err(format!("log recover: {error}"));
