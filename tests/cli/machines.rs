@@ -25,7 +25,7 @@ fn two_nodes_of_one_server_share_no_partition_and_may_stop_together() {
     let ids = Vec::from_iter(nodes.iter().map(|node| node.identity().1));
 
     until_success(&address, &words("topic create t -p 12 -r 3"));
-    for replicas in replicas_of(&json(&address, &words("topic describe t"))) {
+    for replicas in replicas_of(&json(&address, &words("topic describe t"))[0]) {
         assert!(!(replicas.contains(&ids[0]) && replicas.contains(&ids[1])), "{replicas:?}");
     }
     until_healthy(&address);
