@@ -97,6 +97,7 @@ impl StatusService {
         }
 
         Ok(json!({
+            "topic_id": topic.id.to_string(),
             "first": first,
             "partition_count": topic.partition_count(),
             "per_page": PAGE_PARTITIONS_MAX,
@@ -140,10 +141,11 @@ impl StatusService {
 
         let scan = RecordScan::new(key.partition, from, search.filter).with_decoding(decoding);
         let mut scan = self.run_scan(viewer, key, scan, end).await?;
-        self.add_decoded_fields(viewer, &search.topic, &mut scan.matches).await;
+        let undecoded = self.decode_and_filter(viewer, &search.topic, &mut scan).await;
         let records = self.records_with_outcomes(&image, topic.id, scan.matches).await;
 
         Ok(json!({
+            "topic_id": topic.id.to_string(),
             "partition": key.partition.0,
             "partition_count": topic.partition_count(),
             "start": start.to_string(),
@@ -155,6 +157,7 @@ impl StatusService {
             "scanned_records": scan.scanned_records,
             "records": records,
             "skipped": scan.skipped,
+            "undecoded": undecoded,
         }))
     }
 

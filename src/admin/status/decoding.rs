@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::records::FoundRecord;
 use super::service::StatusService;
 
-/// The largest payload that is decoded. A page has at most 40, so it keeps up to 2.5 MiB.
+/// The largest payload that is decoded. At most 40 are decoded at a time, which is 2.5 MiB.
 const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
 /// Whether a viewer has requested the JSON of records that name a schema.
@@ -58,6 +58,12 @@ pub trait FieldDecoder: Send + Sync {
         viewer: &ClientIdentity,
         fields: Vec<EncodedField>,
     ) -> JoinHandle<Vec<FieldResult>>;
+}
+
+impl SchemaPayload {
+    pub(super) fn is_key(&self) -> bool {
+        self.part == KeyOrValue::Key.name()
+    }
 }
 
 impl SchemaDecoding {

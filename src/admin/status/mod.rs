@@ -11,6 +11,7 @@ mod audited_reads;
 mod breakdown;
 mod browse;
 mod collector;
+mod decoded_search;
 mod decoding;
 mod error;
 mod field_search;

@@ -6,6 +6,7 @@ use corelog_base::{Offset, PartitionIndex, TimestampMs};
 use corelog_record::{BatchHeader, Record, RecordIter, iter_batches, records_section};
 use serde_json::{Value, json};
 
+use super::decoded_search::UnmetConditions;
 use super::decoding::{SchemaDecoding, SchemaPayload};
 use super::field_search::SearchTerm;
 use super::record_field::field_json;
@@ -13,6 +14,8 @@ use super::transactions::TransactionalBatch;
 
 /// The maximum number of records in one response.
 pub(super) const PAGE_RECORDS_MAX: usize = 20;
+/// The maximum number of records that one search keeps for decoding.
+const CANDIDATES_MAX: usize = 1_000;
 /// The length at which a key or a value is truncated in a list of records.
 const FIELD_BYTES_MAX: usize = 4 << 10;
 /// The length at which the key or the value of a record header is truncated.
@@ -38,17 +41,18 @@ pub(crate) struct RecordSearchFilter {
 }
 
 impl RecordSearchFilter {
-    /// Returns whether the record meets all conditions.
-    fn matches(&self, record: &Record<'_>) -> bool {
+    /// Returns which of the key and the text the record's stored bytes don't have.
+    fn unmet_conditions(&self, record: &Record<'_>) -> UnmetConditions {
         let has_key = |term: &SearchTerm| record.key.is_some_and(|key| term.equals(key));
         let has_text = |term: &SearchTerm| {
             let mut fields = [record.key, record.value].into_iter().flatten();
             fields.any(|field| term.occurs_in(field))
         };
 
-        self.offset.is_none_or(|offset| offset == record.offset)
-            && self.key.as_ref().is_none_or(has_key)
-            && self.text.as_ref().is_none_or(has_text)
+        UnmetConditions {
+            key: !self.key.as_ref().is_none_or(has_key),
+            text: !self.text.as_ref().is_none_or(has_text),
+        }
     }
 
     /// Returns the length at which keys and values are truncated, which is larger for a single
@@ -72,6 +76,10 @@ pub(super) struct FoundRecord {
     pub(super) json: Value,
     /// The key and the value, if they are still to be decoded by their schemas.
     pub(super) payloads: Vec<SchemaPayload>,
+    /// The conditions that the decoded fields still have to meet.
+    pub(super) unmet: UnmetConditions,
+    /// The number of records that the scan had examined before this one.
+    scanned_before: u64,
 }
 
 /// The progress and the results of a search through one partition's records.
@@ -83,7 +91,7 @@ pub(super) struct RecordScan {
     end: Offset,
     /// The first offset that has not been examined.
     pub(super) next_offset: Offset,
-    /// The matching records, by ascending offset.
+    /// The records that match, or may match once they are decoded, by ascending offset.
     pub(super) matches: Vec<FoundRecord>,
     /// A message for each batch that could not be read.
     pub(super) skipped: Vec<String>,
@@ -121,10 +129,20 @@ impl RecordScan {
         Self { decoding, ..self }
     }
 
+    pub(super) fn filter(&self) -> &RecordSearchFilter {
+        &self.filter
+    }
+
+    /// Makes `record` the first one that has not been examined.
+    pub(super) fn rewind_to(&mut self, record: &FoundRecord) {
+        self.next_offset = record.offset;
+        self.scanned_records = record.scanned_before;
+    }
+
     /// Returns whether the scan must stop: it has a full page, has spent its byte budget, or has
     /// passed the requested offsets.
     pub(super) fn is_full(&self) -> bool {
-        self.matches.len() >= PAGE_RECORDS_MAX
+        self.matches.len() >= self.matches_max()
             || self.scanned_bytes >= SCANNED_BYTES_MAX
             || self.next_offset >= self.end
             || self.filter.offset.is_some_and(|offset| self.next_offset > offset)
@@ -147,7 +165,7 @@ impl RecordScan {
             }
 
             // A full page may end inside the batch, and the next request must resume there.
-            if self.matches.len() < PAGE_RECORDS_MAX {
+            if self.matches.len() < self.matches_max() {
                 self.next_offset = self.next_offset.max(header.next_offset());
             }
         }
@@ -180,24 +198,52 @@ impl RecordScan {
                 continue;
             }
 
-            self.scanned_records += 1;
-            if self.filter.matches(&record) {
-                self.matches.push(FoundRecord {
-                    partition: self.partition,
-                    offset: record.offset,
-                    timestamp: record.timestamp,
-                    transactional_batch,
-                    json: record_json(&record, self.filter.field_bytes_max()),
-                    payloads: self.decoding.select_payloads(&record),
-                });
-                self.next_offset = record.offset.plus(1);
-                if self.matches.len() == PAGE_RECORDS_MAX {
-                    break;
-                }
+            self.examine(&record, transactional_batch);
+            if self.matches.len() == self.matches_max() {
+                break;
             }
         }
 
         Ok(())
+    }
+
+    /// Keeps the record if it matches, or if decoding may make it match.
+    fn examine(&mut self, record: &Record<'_>, transactional_batch: Option<TransactionalBatch>) {
+        let scanned_before = self.scanned_records;
+        self.scanned_records += 1;
+        if self.filter.offset.is_some_and(|offset| offset != record.offset) {
+            return;
+        }
+
+        let unmet = self.filter.unmet_conditions(record);
+        let payloads = self.decoding.select_payloads(record);
+        if (unmet.key && !payloads.iter().any(SchemaPayload::is_key))
+            || (unmet.text && payloads.is_empty())
+        {
+            return;
+        }
+
+        self.matches.push(FoundRecord {
+            partition: self.partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            transactional_batch,
+            json: record_json(record, self.filter.field_bytes_max()),
+            payloads,
+            unmet,
+            scanned_before,
+        });
+        self.next_offset = record.offset.plus(1);
+    }
+
+    /// Returns how many records the scan keeps. Few of the candidates for decoding will match.
+    fn matches_max(&self) -> usize {
+        let has_term = self.filter.key.is_some() || self.filter.text.is_some();
+        if has_term && self.decoding == SchemaDecoding::On {
+            CANDIDATES_MAX
+        } else {
+            PAGE_RECORDS_MAX
+        }
     }
 }
 
