@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use corelog_base::{NodeId, TimestampMs};
+use corelog_broker::ClusterHealth;
 use corelog_cluster::MetadataImage;
-use corelog_metrics::{ClusterOverview, FindingSummary, MetricsReport, ReceivedReport};
-use tokio::sync::{Mutex, Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use corelog_metrics::{ClusterOverview, MetricsReport, ReceivedReport};
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 
+use super::health::TopicHealth;
 use super::topology::topology_status;
 use crate::core_calls::{CoreCallError, CoreCallQueue};
 
@@ -18,23 +20,22 @@ use crate::core_calls::{CoreCallError, CoreCallQueue};
 const STATUS_CACHE_TTL: Duration = Duration::from_secs(1);
 /// How long to wait for a reply from core 0, which itself waits a second for other nodes' reports.
 pub(super) const CORE_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause between two rounds of collecting health findings while viewers request them. A round
-/// queries every core of every node.
-const FINDINGS_PAUSE: Duration = Duration::from_secs(5);
-/// How long one round of collecting health findings may take.
-const FINDINGS_ROUND_TIMEOUT: Duration = Duration::from_secs(20);
-/// The age from which cached findings are no longer shown.
-const FINDINGS_AGE_MAX: Duration = Duration::from_secs(20);
-/// How long a viewer waits for the first findings. A node that hangs delays the round, but must not
-/// delay the page.
-const FINDINGS_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
-/// The cluster's status with the metadata image from which it was built, or why it could not be
-/// built.
-pub(super) type StatusSnapshotResult =
-    Result<Arc<(ClusterOverview, Arc<MetadataImage>)>, CoreCallError>;
+/// The state of the cluster at one moment, not filtered by ACLs.
+pub(super) struct StatusSnapshot {
+    pub(super) status: ClusterOverview,
+    /// The metadata from which the status was built.
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) health: ClusterHealth,
+    /// The topics with unhealthy partitions, by name.
+    pub(super) topic_health: BTreeMap<String, TopicHealth>,
+    pub(super) built_at: Instant,
+}
 
-/// Collects and caches the reports and the health findings of all nodes.
+/// A snapshot, or why it could not be built.
+pub(super) type StatusSnapshotResult = Result<Arc<StatusSnapshot>, CoreCallError>;
+
+/// Collects and caches the reports of all nodes.
 #[derive(Default)]
 pub(super) struct StatusCollector {
     /// This node's latest report. `None` until the node has measured something.
@@ -42,10 +43,6 @@ pub(super) struct StatusCollector {
     /// The collected reports and the last status. The lock is held during a round, so that viewers
     /// who arrive meanwhile share its result.
     cache: Mutex<ReportCache>,
-    /// The latest health findings, and when they were collected.
-    findings: watch::Sender<Option<(Instant, Vec<FindingSummary>)>>,
-    /// Wakes the task that refreshes the findings.
-    findings_requested: Notify,
 }
 
 /// The last report of each node, and the status that was last built from them.
@@ -91,36 +88,6 @@ impl StatusCollector {
         // Ignore the error: if core 0 doesn't reply, a viewer's own request reports that.
         drop(self.cache.lock().await.refresh_reports(core_calls).await);
     }
-
-    /// Requests a refresh of the health findings, and returns recent ones. Returns
-    /// `None` if there are none within [`FINDINGS_WAIT_MAX`].
-    pub(super) async fn findings(&self) -> Option<Vec<FindingSummary>> {
-        self.findings_requested.notify_one();
-        let mut findings = self.findings.subscribe();
-        let is_recent =
-            |(collected_at, _): &(Instant, _)| collected_at.elapsed() < FINDINGS_AGE_MAX;
-        let recent = findings.wait_for(|cached| cached.as_ref().is_some_and(is_recent));
-
-        match timeout(FINDINGS_WAIT_MAX, recent).await {
-            Ok(Ok(cached)) => cached.clone().map(|(_, list)| list),
-            _ => None,
-        }
-    }
-
-    /// Collects the cluster's health findings whenever a viewer has requested them, with
-    /// [`FINDINGS_PAUSE`] between rounds.
-    pub(super) async fn run_findings_refresh(&self, core_calls: &CoreCallQueue) -> ! {
-        loop {
-            self.findings_requested.notified().await;
-            if let Ok(findings) = core_calls
-                .call(FINDINGS_ROUND_TIMEOUT, async |broker| broker.cluster_findings().await)
-                .await
-            {
-                self.findings.send_replace(Some((Instant::now(), findings)));
-            }
-            sleep(FINDINGS_PAUSE).await;
-        }
-    }
 }
 
 impl ReportCache {
@@ -152,8 +119,11 @@ impl ReportCache {
         core_calls: &CoreCallQueue,
     ) -> StatusSnapshotResult {
         let image = self.refresh_reports(core_calls).await?;
-        let health =
-            core_calls.call(CORE_REQUEST_TIMEOUT, async |broker| broker.cached_health()).await?;
+        let check = core_calls.call(CORE_REQUEST_TIMEOUT, async |broker| {
+            let health = broker.cached_health();
+            (TopicHealth::count_all(&broker, &health), health)
+        });
+        let (topic_health, health) = check.await?;
 
         let reports = self.reports.iter().map(|(node, (received_at, report))| ReceivedReport {
             node: node.0,
@@ -163,7 +133,8 @@ impl ReportCache {
         let reports: Vec<ReceivedReport<'_>> = reports.collect();
         let status =
             topology_status(local_node, wall_clock_now(), &image, &health).with_reports(&reports);
-        Ok(Arc::new((status, image)))
+        let built_at = Instant::now();
+        Ok(Arc::new(StatusSnapshot { status, image, health, topic_health, built_at }))
     }
 }
 

@@ -6,12 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use corelog_base::{NodeId, Principal};
-use corelog_broker::{Broker, hide_topics};
+use corelog_broker::Broker;
 use corelog_cluster::{AclFilter, MetadataImage, Permission, ResourceType};
 use corelog_front::{AccessControl, ClientIdentity, QuotaLedger};
-use corelog_metrics::{
-    ClusterMetrics, ClusterOverview, MetricsReport, StatusDetail, StatusFinding, StatusResource,
-};
+use corelog_metrics::{ClusterMetrics, MetricsReport, StatusDetail};
 use corelog_rt::Runtime;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -19,12 +17,14 @@ use tokio::time::sleep;
 
 use super::audited_reads::AuditedReads;
 use super::breakdown::{BreakdownHistory, PartitionBreakdown};
-use super::collector::StatusCollector;
+use super::collector::{StatusCollector, StatusSnapshot};
 use super::decoding::FieldDecoder;
 use super::error::StatusError;
+use super::findings::FindingsCache;
+use super::health::status_with_health;
 use super::permission::ViewerPermissions;
+use super::record_ages::TimestampCache;
 use super::scrapes::IncompleteScrapes;
-use super::topology::status_finding;
 use crate::core_calls::{CoreCallError, CoreCallQueue};
 
 /// The maximum number of status requests from cores that wait for the housekeeping thread.
@@ -63,6 +63,8 @@ pub(super) struct StatusServiceState {
     /// [`StatusService::start`].
     housekeeping_runtime: OnceLock<Handle>,
     collector: StatusCollector,
+    findings: FindingsCache,
+    pub(super) timestamps: TimestampCache,
     /// The schema registry. Empty while it is off on this node.
     pub(super) field_decoder: OnceLock<Box<dyn FieldDecoder>>,
     /// Carries status requests from the cores to the housekeeping thread.
@@ -100,6 +102,8 @@ impl Default for StatusServiceState {
             breakdowns: Mutex::default(),
             housekeeping_runtime: OnceLock::new(),
             collector: StatusCollector::default(),
+            findings: FindingsCache::default(),
+            timestamps: TimestampCache::default(),
             field_decoder: OnceLock::new(),
             request_sender,
             request_receiver: Mutex::new(Some(request_receiver)),
@@ -157,9 +161,7 @@ impl StatusService {
         });
 
         let shared = Arc::clone(&self.0);
-        tokio::spawn(
-            async move { shared.collector.run_findings_refresh(&shared.core_calls).await },
-        );
+        tokio::spawn(async move { shared.findings.run_refresh(&shared.core_calls).await });
 
         let service = self.clone();
         tokio::spawn(async move {
@@ -195,37 +197,22 @@ impl StatusService {
         detail: StatusDetail,
     ) -> Result<String, StatusError> {
         let snapshot = self.status_snapshot().await?;
-        let (status, image) = &*snapshot;
-        let permissions = self.permissions(image, viewer)?;
+        let permissions = self.permissions(&snapshot.image, viewer)?;
         permissions.require_describe_cluster("/api/status")?;
 
-        // Wait first, so that the waiting viewers don't each hold a copy of the status.
-        let has_findings = detail == StatusDetail::Everything;
-        let findings = if has_findings { self.0.collector.findings().await } else { None };
-
-        let mut status = status.clone();
-        if has_findings {
-            status.findings = match findings {
-                Some(mut findings) => {
-                    let may_describe =
-                        |name: &str| permissions.may_describe(StatusResource::Topic(name));
-                    for finding in &mut findings {
-                        hide_topics(finding, image, &may_describe);
-                    }
-                    findings.into_iter().map(status_finding).collect()
-                }
-                None => vec![StatusFinding::pending()],
-            };
+        let visible =
+            || snapshot.status.for_viewer(detail, &|resource| permissions.may_describe(resource));
+        if detail != StatusDetail::Everything {
+            return Ok(visible().to_json());
         }
 
-        Ok(status.for_viewer(detail, &|resource| permissions.may_describe(resource)).to_json())
+        // Wait first, so that the waiting viewers don't each hold a copy of the status.
+        let round = self.0.findings.current(&snapshot).await;
+        Ok(status_with_health(visible(), &snapshot, round, &permissions).to_string())
     }
 
-    /// Returns the cluster's status, not filtered by ACLs, and the metadata image from which it was
-    /// built.
-    pub(super) async fn status_snapshot(
-        &self,
-    ) -> Result<Arc<(ClusterOverview, Arc<MetadataImage>)>, StatusError> {
+    /// Returns the cluster's status, not filtered by ACLs.
+    pub(super) async fn status_snapshot(&self) -> Result<Arc<StatusSnapshot>, StatusError> {
         let node = self.broker_context()?.local_node;
         let snapshot = self.0.collector.status(node, &self.0.core_calls).await;
         snapshot.map_err(|error| StatusError::core_unavailable(node, error))

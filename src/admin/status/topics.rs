@@ -11,10 +11,12 @@ use serde_json::{Value, json};
 
 use super::breakdown::{ConsumerLag, PartitionLoad};
 use super::browse::find_topic;
-use super::collector::missing_stats_notes;
+use super::collector::{StatusSnapshot, missing_stats_notes};
 use super::error::StatusError;
+use super::health::TopicHealth;
 use super::listing::{ListQuery, UNPAGED_ROWS_MAX};
 use super::lookup::LookupRequest;
+use super::record_ages::is_age_partial;
 use super::service::StatusService;
 
 /// A topic with its rates and size, as the status page shows it. `None` means that a value is
@@ -26,6 +28,7 @@ struct TopicRow<'a> {
     partitions: u32,
     /// The replication factor.
     replicas: usize,
+    health: TopicHealth,
     in_records_per_second: Option<u64>,
     in_bytes_per_second: Option<u64>,
     out_bytes_per_second: Option<u64>,
@@ -40,7 +43,7 @@ impl StatusService {
         query: ListQuery,
     ) -> Result<Value, StatusError> {
         let snapshot = self.status_snapshot().await?;
-        let (status, image) = &*snapshot;
+        let StatusSnapshot { status, image, .. } = &*snapshot;
         let permissions = self.permissions(image, viewer)?;
         permissions.require_describe_cluster("/api/topics")?;
 
@@ -49,7 +52,7 @@ impl StatusService {
             .iter()
             .filter(|stats| permissions.may_describe(StatusResource::Topic(&stats.name)));
         let rows = visible.filter_map(|stats| {
-            Some(TopicRow::new(status, image.topic_named(&stats.name)?, Some(stats)))
+            Some(TopicRow::new(&snapshot, image.topic_named(&stats.name)?, Some(stats)))
         });
 
         let mut page = query.select_page(
@@ -62,6 +65,7 @@ impl StatusService {
                 ("size_bytes", |row| row.size_bytes.map(i128::from)),
                 ("partitions", |row| Some(row.partitions.into())),
                 ("replicas", |row| Some(row.replicas as i128)),
+                ("health", |row| Some(row.health.severity())),
             ],
             |row| json!(row),
         )?;
@@ -84,7 +88,7 @@ impl StatusService {
         let topic = find_topic(&image, name)?;
         let responses = self.look_up(&image, LookupRequest::Readers(topic.id.0)).await?;
         let snapshot = self.status_snapshot().await?;
-        let stats = snapshot.0.topics.iter().find(|stats| stats.name == name);
+        let stats = snapshot.status.topics.iter().find(|stats| stats.name == name);
         let stats = stats.filter(|_| permissions.may_describe_cluster());
 
         let mut groups = BTreeMap::new();
@@ -98,11 +102,16 @@ impl StatusService {
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(_, lag)| Reverse(lag.lag_records));
         let listed = groups.iter().take(UNPAGED_ROWS_MAX).map(|(id, lag)| {
-            json!({ "id": id, "lag_records": lag.lag_records, "lag_seconds": lag.lag_seconds })
+            json!({
+                "id": id,
+                "lag_records": lag.lag_records,
+                "lag_seconds": lag.lag_seconds,
+                "is_age_partial": is_age_partial(&snapshot.status, *lag),
+            })
         });
 
         Ok(json!({
-            "topic": TopicRow::new(&snapshot.0, topic, stats),
+            "topic": TopicRow::new(&snapshot, topic, stats),
             "settings": permissions.may_describe_configs(name).then(|| non_default_settings(&image, topic)),
             "effective_settings": permissions.may_describe_configs(name).then(|| effective_settings(&image, topic)),
             "groups": Vec::from_iter(listed),
@@ -148,10 +157,11 @@ impl StatusService {
 impl<'a> TopicRow<'a> {
     /// Builds a topic's row. Omits `stats` unless they cover every partition.
     fn new(
-        status: &ClusterOverview,
+        snapshot: &StatusSnapshot,
         topic: &'a TopicImage,
         stats: Option<&corelog_metrics::TopicOverview>,
     ) -> Self {
+        let status = &snapshot.status;
         let stats = stats
             .filter(|_| topic.partitions().iter().all(|partition| is_measured(status, partition)));
 
@@ -159,6 +169,7 @@ impl<'a> TopicRow<'a> {
             name: &topic.name,
             partitions: topic.partition_count(),
             replicas: topic.replication_factor(),
+            health: snapshot.topic_health.get(&topic.name).copied().unwrap_or_default(),
             in_records_per_second: stats.map(|stats| stats.in_records_per_second),
             in_bytes_per_second: stats.map(|stats| stats.in_bytes_per_second),
             out_bytes_per_second: stats.map(|stats| stats.out_bytes_per_second),
