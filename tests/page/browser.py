@@ -116,6 +116,31 @@ class Browser:
         self.call("Page.navigate", url=url)
         self.until("#verdict", "healthy")
 
+    def press_enter(self):
+        key = {"key": "Enter", "code": "Enter", "windowsVirtualKeyCode": 13}
+        self.call("Input.dispatchKeyEvent", type="keyDown", text="\r", **key)
+        self.call("Input.dispatchKeyEvent", type="keyUp", **key)
+
+    def double_click(self, selector):
+        """Clicks twice at the start of an element, which selects its first word."""
+        x, y = self.run(f"""{{
+            const node = document.querySelector({json.dumps(selector)});
+            node.scrollIntoView({{ block: "center" }});
+            const box = node.getBoundingClientRect();
+            [box.left + 3, box.top + box.height / 2]
+        }}""")
+        for count in [1, 2]:
+            for kind in ["mousePressed", "mouseReleased"]:
+                self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=count)
+
+    def reload(self):
+        self.run("window.isOld = true")
+        self.call("Page.reload")
+        deadline = time.monotonic() + WAIT_SECONDS
+        while self.run("window.isOld"):
+            assert time.monotonic() < deadline, "the page is not loaded again"
+            time.sleep(0.1)
+
     def look(self, width, scheme):
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=600, deviceScaleFactor=1, mobile=False)
         self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])

@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 import time
+import urllib.request
 
 from browser import DESKTOP, PHONE, WAIT_SECONDS, Browser
 
@@ -21,6 +22,7 @@ MARKUP = "<img src=x onerror=document.title=1><b>bold</b>"
 GROUP = MARKUP + "g" * 150
 # One record per minute from 2024-05-06 07:00 UTC on.
 FIRST_MS = 1714978800000
+FLAGS = ["--set", "broker.log.roll.hours=36"]
 
 
 def start(stack, host, *flags, cores=1):
@@ -28,7 +30,7 @@ def start(stack, host, *flags, cores=1):
     listen = ["--listen-kafka", f"{host}:{PORT}", "--listen-http", f"{host}:{PORT + 1}", "--listen-native", "off"]
     serve = [BINARY, "serve", "--data", f"{DIR}/{host}", "--cores", str(cores), *listen, "--listen-peers", f"{host}:{PORT + 2}"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CORELOG_")}
-    with open(f"{DIR}/{host}.log", "wb") as log:
+    with open(f"{DIR}/{host}.log", "ab") as log:
         node = subprocess.Popen([*serve, *flags, "--join", join], stdout=log, stderr=log, env=environment)
     stack.callback(node.wait)
     stack.callback(node.kill)
@@ -258,9 +260,87 @@ def check_disk_and_steps(browser):
     assert [step.split()[0] for step in shown[1:]] == ["queue", "hop", "flush", "replication", "send"], shown
 
 
+def check_any_finding_is_shown(browser):
+    """A kind that the page doesn't know keeps its command, and so does one that a hint repeats."""
+    finding = {"node": 2, "message": MARKUP, "command": f"corelog {MARKUP}", "is_problem": False}
+    late = {"kind": "tier_uploads_behind", "partition": ["t", 0], "partitions": [["t", 0], ["u", 1]], "partition_count": 5}
+    hint = {"kind": late["kind"], "topic": "t", "message": "late", "since_ms": None, "group": None}
+    status = {"nodes": [], "hints": [hint], "findings": [{**finding, "kind": "of_a_later_version"}, {**finding, **late}]}
+    shown = browser.run(f"""import('{PAGE}page/notes.js').then(({{ notes }}) =>
+        [...notes({json.dumps(status)}).children].map((note) => note.textContent))""")
+    remedy = f"{MARKUP}; run corelog {MARKUP}."
+    assert shown == [f"Warning. Node 2: {remedy}", f"Warning. Node 2: t-0 (also u-1 and 3 more): {remedy}"], shown
+
+
+def prepare_outages():
+    for topic, replicas in [("a-single", "1"), ("a-double", "2")]:
+        corelog("topic", "create", topic, "-p", "6", "-r", replicas)
+    corelog("topic", "create", "backlog", "-p", "1", "-r", "3")
+    corelog("cluster", "health")
+    record = {"value": "old", "timestamp": int(time.time() - 3 * 3600) * 1000}
+    corelog("produce", "backlog", "-f", "json", given=json.dumps(record).encode())
+    corelog("produce", "backlog", given=b"new\n")
+    corelog("group", "seek", "late", "--to", "start", "-t", "backlog")
+
+
+def check_selection_pauses_openly(browser, nodes):
+    click(browser, "Cluster")
+    browser.until("#nodes tbody tr:nth-child(3)", "up ")
+    browser.double_click("#nodes bdi")
+    selected = browser.run("getSelection().toString()")
+    assert selected
+    nodes[2].kill()
+    assert "What you see is from" in browser.until("#age", "Paused while text is selected")
+    assert browser.run("getSelection().toString()") == selected
+    assert browser.run("getComputedStyle(document.getElementById('view')).opacity") != "1"
+    click(browser, "Resume")
+    browser.until("#nodes tbody tr:nth-child(3)", "down")
+    assert browser.text("#age") == ""
+
+
+def check_health_as_in_terminal(browser):
+    """Node 3 is down, so each partition of `a-single` and `a-double` on it is offline."""
+
+    def offline_count(topic):
+        with urllib.request.urlopen(f"{PAGE}api/partitions?topic={topic}", timeout=WAIT_SECONDS) as response:
+            return sum(3 in row["replicas"] for row in json.load(response)["partitions"])
+
+    def terminal(*arguments):
+        command = [BINARY, *arguments, "--format", "json", "-b", f"{HOSTS[0]}:{PORT}"]
+        return json.loads(subprocess.run(command, capture_output=True, check=False).stdout)
+
+    browser.until("#notes", "Node down.")
+    deadline = time.monotonic() + WAIT_SECONDS
+    # Both agree once the elections are over.
+    while True:
+        health, shown = terminal("cluster", "health"), browser.text("#notes")
+        offline = "".join(reason for reason in health["reasons"] if "are offline: " in reason).split(" and ")[0]
+        findings = health["problems"] + health["warnings"]
+        expected = [offline, *(finding[key] or "" for finding in findings for key in ["message", "command"])]
+        if "a-double" in offline and all(text in shown for text in expected):
+            break
+        assert time.monotonic() < deadline, (expected, shown)
+        time.sleep(0.2)
+    for remedy in ["Start node 3", "corelog cluster recover", "corelog topic alter a-double --replicas 3"]:
+        assert remedy in shown, shown
+
+    click(browser, f"{health['leaderless']} offline")
+    assert "orders-0\tunder-replicated" in browser.until("#unhealthy", "node 3 is down")
+    assert browser.text("#unhealthy").count("\toffline\t") == health["leaderless"]
+    check_looks(browser, "health")
+    browser.run("document.querySelector('#unhealthy a').click()")
+    assert "a-single" not in browser.until("#notes", f"{offline_count('a-double')} partitions are offline: a-double-")
+    assert "corelog topic alter a-double" in browser.text("#notes")
+
+    browser.open(f"{PAGE}#view=topics&sort=health")
+    browser.until("#topics tbody tr", f"a-double\t\n{offline_count('a-double')} offline")
+    for topic, state in [("a-single", f"{offline_count('a-single')} offline"), ("orders", "3 under-replicated")]:
+        browser.open(f"{PAGE}#view=topics&search={topic}")
+        until_column(browser, "#topics", "health", state)
+
+
 def check_outages(browser, nodes):
     click(browser, "Cluster")
-    nodes[2].kill()
     assert f"Node 3 at {HOSTS[2]}:{PORT} is down" in browser.until("#notes", "Node down.")
     # Some topics had their only replica there.
     click(browser, "Topics")
@@ -273,15 +353,54 @@ def check_outages(browser, nodes):
     assert browser.errors == [], browser.errors
     own = ("data:", *(f"http://{host}:{PORT + 1}/" for host in HOSTS))
     assert all(url.startswith(own) for url in browser.requests), browser.requests
+
+
+def check_return_raises_no_alarm(browser, nodes, stack):
+    browser.until("#notes", "corelog log recover")
+    browser.run("""{
+        const text = (id) => document.getElementById(id)?.textContent ?? "";
+        const check = () => !text("summary").includes("down") && text("notes").includes("log recover") && alarms.push(text("notes"));
+        window.alarms = [];
+        new MutationObserver(check).observe(document.getElementById("view"), { childList: true, subtree: true });
+    }""")
+    nodes[1:] = [start(stack, host, *FLAGS) for host in HOSTS[1:]]
+    # The page refreshes too seldom to see every alarm.
+    deadline = time.monotonic() + WAIT_SECONDS
+    while browser.text("#verdict") != "healthy":
+        with urllib.request.urlopen(f"{PAGE}api/status", timeout=WAIT_SECONDS) as response:
+            status = json.load(response)
+        is_up = all(node["is_reachable"] for node in status["nodes"])
+        assert not (is_up and "log recover" in str(status["findings"])), status["findings"]
+        assert time.monotonic() < deadline, browser.text()
+        time.sleep(0.2)
+    assert browser.run("alarms.splice(0)") == []
+
+
+def check_silence(browser, nodes):
+    nodes[0].send_signal(signal.SIGSTOP)
+    assert "What you see is from" in browser.until("#age", "Waiting for this node")
+    assert browser.text("#verdict") == "not known"
     nodes[0].kill()
     browser.until("#silence", "this node doesn't answer")
+
+
+def check_age_outlasts_restarts(browser, nodes, stack):
+    """Afterwards no node has seen the records arrive."""
+    nodes[0].wait()
+    nodes[0] = start(stack, HOSTS[0], *FLAGS)
+    browser.until("#verdict", "healthy")
+    browser.open(f"{PAGE}#group=late")
+    until_column(browser, "#lags", "lag in time", "3 hours")
+    assert browser.text(".card:last-child .value") == "3 hours"
+    browser.open(f"{PAGE}#view=groups&search=late")
+    browser.until("#groups [data-column='lag in time']", "at least ")
 
 
 def main():
     shutil.rmtree(DIR, ignore_errors=True)
     os.makedirs(DIR)
     with contextlib.ExitStack() as stack:
-        nodes = [start(stack, host, "--set", "broker.log.roll.hours=36") for host in HOSTS]
+        nodes = [start(stack, host, *FLAGS) for host in HOSTS]
         browser = stack.enter_context(Browser())
         browser.call("Emulation.setTimezoneOverride", timezoneId="UTC")
         fill()
@@ -294,7 +413,14 @@ def main():
         check_throttled_clients(browser)
         check_tiered_topics(browser)
         check_disk_and_steps(browser)
+        check_any_finding_is_shown(browser)
+        prepare_outages()
+        check_selection_pauses_openly(browser, nodes)
+        check_health_as_in_terminal(browser)
         check_outages(browser, nodes)
+        check_return_raises_no_alarm(browser, nodes, stack)
+        check_silence(browser, nodes)
+        check_age_outlasts_restarts(browser, nodes, stack)
     print(f"the status page works; screenshots are in {DIR}")
 
 

@@ -20,6 +20,7 @@ from page_test import (
     corelog,
     search,
     start,
+    until_column,
     values,
 )
 
@@ -47,6 +48,41 @@ def visit(browser, place):
     browser.run("document.getElementById('records')?.remove()")
     browser.open(f"{PAGE}#{place}")
     browser.until("#records", "Live tail")
+
+
+def close(browser):
+    click(browser, "Close")
+    browser.wait("!document.querySelector('dialog') && !location.hash.includes('offset')")
+
+
+def search_to_end(browser, words, **fields):
+    """Returns all values that a search finds. On a busy machine it pauses on its way."""
+    found = []
+    search(browser, "", **fields)
+    while True:
+        browser.wait("/^Searched/m.test(document.getElementById('records').innerText)")
+        found += values(browser, "Searched")
+        if "Search on" not in (shown := browser.text("#records")):
+            assert words in shown, shown
+            return found
+        click(browser, "Search on")
+
+
+def set_decoding(browser, is_on):
+    browser.run(f"{{ const box = document.querySelector('#records [name=decode]'); box.checked === {json.dumps(is_on)} || box.click() }}")
+
+
+def register(subject, schema, *flags):
+    with open(f"{DIR}/{subject}.json", "w") as file:
+        json.dump(schema, file)
+    corelog("schema", "register", subject, file.name, *flags, "--registry", f"http://{REGISTRY}")
+    with urllib.request.urlopen(f"http://{REGISTRY}/subjects/{subject}/versions/1", timeout=WAIT_SECONDS) as response:
+        return b"\0" + json.load(response)["id"].to_bytes(4, "big")
+
+
+def produce_bytes(topic, pairs):
+    lines = [json.dumps({"key_hex": key.hex(), "value_hex": value.hex()}) for key, value in pairs]
+    corelog("produce", topic, "-p", "0", "-f", "json", given="\n".join(lines).encode())
 
 
 def requests(browser, route):
@@ -78,7 +114,7 @@ def check_formats_and_links(browser):
     check_looks(browser, "formats")
     click(browser, "2 @ 3")
     browser.until("dialog", "x" * 5000 + "end")
-    click(browser, "Close")
+    close(browser)
     click(browser, "2 @ 0")
     browser.until("dialog", FORMATTED)
     link = browser.run("location.hash.slice(1)")
@@ -93,7 +129,7 @@ def check_formats_and_links(browser):
     corelog("topic", "trim", "events", "-p", "2", "-o", "end")
     visit(browser, link)
     assert "starts at offset 4" in browser.until("dialog", "This record is gone")
-    click(browser, "Close")
+    close(browser)
 
 
 def check_tail(browser):
@@ -177,7 +213,7 @@ def check_decoding(browser):
     visit(browser, "topic=events")
     visit(browser, link)
     browser.until("dialog", first)
-    click(browser, "Close")
+    close(browser)
 
     browser.run("document.querySelector('#records [name=decode]').click()")
     click(browser, "Live tail")
@@ -185,6 +221,182 @@ def check_decoding(browser):
     assert values(browser, "0 @ 1") == [second, first]
     corelog("produce", "payments", "-f", r"%v{hex}\n", given=b"000000006302\n")
     assert values(browser, "not decoded: ")[-3:] == ["00 00 00 00 63 02", second, first]
+
+
+def avro_long(number):
+    """Encodes a number from 0 to 8,191."""
+    return bytes([2 * number] if number < 64 else [2 * number & 127 | 128, number >> 6])
+
+
+def parcel(number):
+    return json.dumps({"weight": 5000 + number, "state": "LOST" if number % 50 == 49 else "SENT"}, indent=2)
+
+
+def fill_parcels():
+    """Writes more records than one request decodes. No term of the searches is in their bytes."""
+    corelog("topic", "create", "parcels", "-p", "1", "-r", "1")
+    state = {"type": "enum", "name": "State", "symbols": ["SENT", "LOST"]}
+    fields = [{"name": "weight", "type": "long"}, {"name": "state", "type": state}]
+    key = register("parcels-key", {"type": "long"}, "--type", "avro")
+    value = register("parcels-value", {"type": "record", "name": "Parcel", "fields": fields}, "--type", "avro")
+    pairs = [(key + avro_long(n), value + avro_long(5000 + n) + avro_long(int(n % 50 == 49))) for n in range(1101)]
+    produce_bytes("parcels", pairs[:-1])
+    return pairs[-1]
+
+
+def check_decoded_search(browser, last):
+    visit(browser, "topic=parcels")
+    set_decoding(browser, True)
+    assert search_to_end(browser, "Searched 1,100 records and found 1.", key="1077") == [parcel(1077)]
+    assert search(browser, "found 1. The search has", text='"weight": 6042', offset=1000) == [parcel(1042)]
+    assert search(browser, "Search on", text="sent") == [parcel(n) for n in range(20)]
+    click(browser, "Search on")
+    assert values(browser, "Searched 40 records and found 40.") == [parcel(n) for n in range(20, 40)]
+    assert search(browser, "found 2. The search has", text="lost", offset=1000) == [parcel(1049), parcel(1099)]
+    assert search(browser, "No such records", key="1050", text="lost", offset=1000) == []
+
+    search(browser, "No such records", key="1100", offset=1090)
+    click(browser, "Live tail")
+    produce_bytes("parcels", [last])
+    assert values(browser, "0 @ 1100") == [parcel(1100)]
+
+
+def check_decoding_needs_no_further_click(browser):
+    visit(browser, "topic=parcels&partition=0&offset=7")
+    browser.until("dialog", parcel(7))
+    close(browser)
+    assert parcel(5) not in search(browser, "0 @ 5", offset=5)
+    click(browser, "Later")
+    browser.until("#records", "0 @ 44")
+    set_decoding(browser, True)
+    assert values(browser, "decoded by schema id")[0] == parcel(25)
+    set_decoding(browser, False)
+    assert parcel(25) not in values(browser, "probably schema id")
+
+
+def check_reasons_for_not_decoding(browser):
+    produce_bytes("parcels", [(b"plain", b'{"weight":1}'), (b"plain", b"\0\0\0\0\x63\x02")])
+    visit(browser, "topic=parcels&again")
+    set_decoding(browser, True)
+    search(browser, "12 B, not decoded: it names no schema", key="plain", offset=1100)
+    search(browser, "Only the stored bytes of 1 record were compared", text="5001", offset=1100)
+
+
+def check_results_outlast_back_and_reload(browser):
+    visit(browser, "topic=events&again")
+    search(browser, "Search on", text="event-1-")
+    click(browser, "Search on")
+    expected = values(browser, "1 @ 29")
+    for steps in [["back"], ["reload", "back"], ["reload", "close"]]:
+        click(browser, "1 @ 29")
+        browser.until("dialog", "event-1-29")
+        searches = requests(browser, "records?partition=1")
+        if "reload" in steps:
+            browser.reload()
+            browser.until("dialog", "event-1-29")
+        if "close" in steps:
+            close(browser)
+        else:
+            browser.run("history.back()")
+        browser.wait("!document.querySelector('dialog')")
+        assert values(browser, "found 30. The search has") == expected, steps
+        assert browser.run("document.querySelector('#records [name=text]').value") == "event-1-"
+        assert "reload" in steps or requests(browser, "records?partition=1") == searches
+
+    browser.reload()
+    assert values(browser, "found 30. The search has") == expected
+    click(browser, "Topics")
+    browser.until("#topics", "events")
+    browser.run("history.back()")
+    assert values(browser, "found 30. The search has") == expected
+
+
+def check_focus(browser):
+    def press(text):
+        browser.run(f"[...document.querySelectorAll('a, button')].find((one) => one.textContent === {json.dumps(text)}).focus()")
+        browser.press_enter()
+
+    def focus():
+        return browser.run("[document.activeElement.closest('section, main')?.id, document.activeElement.textContent]")
+
+    visit(browser, "topic=parcels&keyboard")
+    search(browser, "0 @ 40", offset=40)
+    press("Earlier")
+    browser.until("#records", "0 @ 20")
+    assert focus() == ["records", "Earlier"], focus()
+    # The first page has no such button.
+    browser.press_enter()
+    browser.until("#records", "0 @ 19")
+    assert focus()[0] == "records", focus()
+
+    browser.until("#partitions", "partition 0")
+    press("partition 0")
+    browser.until("#records", "0 @ 1099")
+    assert focus()[0] == "records", focus()
+    click(browser, "Topics")
+    browser.until("#topics", "events")
+    press("events")
+    browser.until("#records", "Live tail")
+    assert focus()[0] == "view", focus()
+
+
+def check_tail_of_recreated_topic(browser):
+    def create(records):
+        corelog("topic", "create", "phoenix", "-p", "1", "-r", "1", "-c", "retention.ms=-1")
+        produce(0, records, "phoenix")
+
+    create(["old-0", "old-1"])
+    visit(browser, "topic=phoenix")
+    click(browser, "Live tail")
+    browser.until("#records", "old-1")
+    # The tail doesn't see the topic while it is missing or shorter.
+    browser.run("Object.defineProperty(document, 'hidden', {value: true, configurable: true}).hidden")
+    let_rounds_pass(browser)
+    corelog("topic", "delete", "phoenix")
+    create(["new-0", "new-1", "new-2"])
+    browser.run("delete document.hidden")
+    assert values(browser, "new-2") == ["new-2", "new-1", "new-0"]
+    assert "The topic was deleted and created again" in browser.text("#records")
+
+
+def check_texts_are_unambiguous(browser):
+    name, city = "\u05e9\u05dd", "\u05d7\u05d9\u05e4\u05d4"
+    pairs = [("", json.dumps({name: city}, ensure_ascii=False)), (" ", "a\u200bb"), ("k ", "")]
+    lines = [json.dumps({"key": key, "value": value, "timestamp": FIRST_MS}) for key, value in pairs]
+    corelog("produce", "wide", "-p", "1", "-f", "json", given="\n".join(lines).encode())
+    visit(browser, "topic=wide")
+    for zone, shown in [("America/St_Johns", "04:30:00.000 UTC-02:30"), ("UTC", "07:00:00.000 UTC\t")]:
+        browser.call("Emulation.setTimezoneOverride", timezoneId=zone)
+        assert search(browser, f"2024-05-06 {shown}", partition=1)[1] == "a\\u200bb"
+    until_column(browser, "#records", "key", "empty, 1 B, only white space,k 2 B, starts or ends with white space")
+
+    lefts = browser.run(f"""{json.dumps([name, city])}.map((word) => {{
+        const texts = document.createTreeWalker(document.querySelector("#records [data-column=value] pre"), NodeFilter.SHOW_TEXT);
+        while (!texts.nextNode().data.includes(word));
+        const [range, start] = [new Range(), texts.currentNode.data.indexOf(word)];
+        range.setStart(texts.currentNode, start);
+        range.setEnd(texts.currentNode, start + word.length);
+        return range.getBoundingClientRect().left;
+    }})""")
+    assert lefts[0] < lefts[1], lefts
+
+
+def check_search_skips_offline_partitions(browser):
+    """Node 3 is down, and has every third partition."""
+    visit(browser, "topic=wide&offline")
+    with urllib.request.urlopen(f"{PAGE}api/partitions?topic=wide", timeout=WAIT_SECONDS) as response:
+        rows = json.load(response)["partitions"]
+    offline = [row["partition"] for row in rows if row["leader"] is None]
+    last = max(row["partition"] for row in rows if row["leader"] is not None)
+    produce(last, ["needle"], "wide")
+    assert search_to_end(browser, "The search has covered 34 of 51 partitions", text="needle") == ["needle"]
+    assert f"skipped partitions {offline[0]}, {offline[1]}, " in browser.text("#records .note")
+
+    # The default partitioner puts one of these keys into each partition.
+    visit(browser, "topic=events&offline")
+    for key in ["key-0", "key-1", "key-2"]:
+        assert search_to_end(browser, "The search has covered 2 of 3 partitions", key=key), key
+    assert all("503" in error for error in browser.errors), browser.errors
 
 
 def check_outcomes(browser):
@@ -245,9 +457,17 @@ def main():
         check_wide_tail(browser)
         check_shown_forms_are_found(browser)
         check_decoding(browser)
+        check_decoded_search(browser, fill_parcels())
+        check_decoding_needs_no_further_click(browser)
+        check_reasons_for_not_decoding(browser)
+        check_results_outlast_back_and_reload(browser)
+        check_focus(browser)
+        check_tail_of_recreated_topic(browser)
+        check_texts_are_unambiguous(browser)
         check_outcomes(browser)
         check_newest(browser, nodes)
         assert browser.errors == [], browser.errors
+        check_search_skips_offline_partitions(browser)
     print(f"records on the status page work; screenshots are in {DIR}")
 
 

@@ -116,9 +116,12 @@ impl SearchTerm {
     }
 }
 
-/// Returns whether this is a control character, or one that turns the direction of a line.
+/// Returns whether this is a control character, one without a width, or one that turns the
+/// direction of a line.
 fn is_invisible(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    c.is_control()
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        || matches!(c, '\u{061c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}')
 }
 
 /// Returns the text that results from copying a field from the page into its form. Colour codes

@@ -21,7 +21,7 @@ const CONTENT_TYPE_JSON: &str = "application/json";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The files of the status page, as (URL path, content type, content).
-const STATIC_FILES: [(&str, &str, &str); 16] = [
+const STATIC_FILES: [(&str, &str, &str); 18] = [
     ("/", "text/html; charset=utf-8", include_str!("files/index.html")),
     ("/page/style.css", "text/css; charset=utf-8", include_str!("files/style.css")),
     ("/page/icon.svg", "image/svg+xml", include_str!("files/icon.svg")),
@@ -32,6 +32,8 @@ const STATIC_FILES: [(&str, &str, &str); 16] = [
     ("/page/tail.js", JAVASCRIPT, include_str!("files/tail.js")),
     ("/page/records.js", JAVASCRIPT, include_str!("files/records.js")),
     ("/page/group.js", JAVASCRIPT, include_str!("files/group.js")),
+    ("/page/health.js", JAVASCRIPT, include_str!("files/health.js")),
+    ("/page/search.js", JAVASCRIPT, include_str!("files/search.js")),
     ("/page/lists.js", JAVASCRIPT, include_str!("files/lists.js")),
     ("/page/live.js", JAVASCRIPT, include_str!("files/live.js")),
     ("/page/newest.js", JAVASCRIPT, include_str!("files/newest.js")),

@@ -1,5 +1,6 @@
 // The view of the whole cluster.
 
+import { unhealthyPartitions } from "./health.js";
 import { ROWS, firstRows } from "./lists.js";
 import { blames, notes } from "./notes.js";
 import {
@@ -38,6 +39,11 @@ export function clusterView() {
       throttledClients(status, listed), moves(status, listed));
   };
   return { node, update };
+}
+
+export function healthView() {
+  const node = el("div");
+  return { node, update: (status) => redraw(node, notes(status), unhealthyPartitions(status), nodes(status)) };
 }
 
 /** A request per second without a record per second comes from a version that counts no records. */

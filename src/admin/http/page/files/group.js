@@ -1,6 +1,6 @@
 // The view of one group: its members, and its lag in each partition.
 
-import { figure } from "./lists.js";
+import { figure, lagInTime } from "./lists.js";
 import { gapNotes, list, place, source } from "./live.js";
 import { hintNotes } from "./notes.js";
 import { card, count, counted, el, known, link, name, offset, portion, redraw, seconds, section, table, topicLink } from "./parts.js";
@@ -27,10 +27,10 @@ function cards(answer) {
     card("state", answer.state.replace(/\B(?=[A-Z])/g, " "), name([`${answer.type} group`, answer.assignor].filter(Boolean).join(", "))),
     card("members", count(answer.member_count), `coordinated by node ${answer.coordinator}`),
     card("lag", known(answer.lag_records, count), "records"),
-    card("lag in time", known(answer.lag_seconds, seconds), "age of the oldest uncommitted record"));
+    card("lag in time", [answer.is_age_partial && "at least ", known(answer.lag_seconds, seconds)], "age of the oldest uncommitted record"));
 }
 
-function members(group, { members: all, member_count: total, type }) {
+function members(group, { members: all, member_count: total, type, is_age_partial: isAgePartial }) {
   const remark = type === "share" ? "those that share a partition each show its whole lag" : "the largest lag first";
   return section("members", "Members", remark, total === 0 ? el("p.faint", "The group has no members.") : table([
     ["client id", (member) => link({ group, member: member.id }, name(member.client_id)), "words"],
@@ -38,7 +38,7 @@ function members(group, { members: all, member_count: total, type }) {
     ["member id", (member) => el("span.faint", name(member.id), member.instance_id !== null && [", instance ", name(member.instance_id)]), "words"],
     ["partitions", (member) => known(member.partitions, count)],
     ["lag", portion(all, "lag_records", count)],
-    figure("lag in time", "lag_seconds", seconds),
+    figure("lag in time", "lag_seconds", seconds, { isPartial: (member) => isAgePartial && member.lag_records > 0 }),
   ], all), total > all.length && el("p.faint", `and ${count(total - all.length)} more`));
 }
 
@@ -54,6 +54,6 @@ function columns(group, { type, partitions, members }) {
     [type === "share" ? "start offset" : "committed offset", committed],
     ["next offset", (row) => offset(row.end)],
     ["lag", portion(partitions.rows, "lag_records", count), "", "lag_records"],
-    figure("lag in time", "lag_seconds", seconds),
+    lagInTime(),
   ];
 }

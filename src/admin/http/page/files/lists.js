@@ -1,5 +1,6 @@
 // All topics and all groups: their first rows for the overview, and their own views.
 
+import { topicHealth } from "./health.js";
 import { gapNotes, list, place, source } from "./live.js";
 import { blames } from "./notes.js";
 import { bytes, count, el, groupLink, known, link, rate, redraw, seconds, section, table, topicLink, warnIf } from "./parts.js";
@@ -40,10 +41,15 @@ export function figure(title, key, spell, { kind = "", isBlamed = () => false, i
   return [title, (row) => warnIf(isBlamed(row), known(row[key], (value) => (isPartial(row) ? `at least ${spell(value)}` : spell(value)))), kind, key];
 }
 
+/** The age is a lower bound while a lag is unknown, or if a restart has cut it short. */
+export const lagInTime = (options) =>
+  figure("lag in time", "lag_seconds", seconds, { ...options, isPartial: (row) => row.is_lag_partial || row.is_age_partial });
+
 function topicColumns(status) {
   const by = (kind) => ({ isBlamed: (topic) => blames(status, kind, "topic", topic.name) });
   return [
     ["topic", (topic) => topicLink(topic.name), "words", "name"],
+    ["health", topicHealth, "", "health"],
     figure("partitions", "partitions", count),
     figure("replication factor", "replicas", count, { kind: "detail" }),
     figure("records/s", "in_records_per_second", count),
@@ -60,7 +66,7 @@ function groupColumns(status) {
     ["group", (group) => groupLink(group.id), "words", "name"],
     figure("members", "members", count),
     figure("lag", "lag_records", count, { isBlamed, isPartial }),
-    figure("lag in time", "lag_seconds", seconds, { isBlamed, isPartial }),
+    lagInTime({ isBlamed }),
     ["trend", (group) => warnIf(isBlamed(group), known(group.trend_records_per_minute, (change) => trend(group, change))), "", "trend_records_per_minute"],
   ];
 }

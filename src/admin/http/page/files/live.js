@@ -1,6 +1,6 @@
 // Parts that ask for their own data, and lists that the node searches, sorts and cuts into pages.
 
-import { ask, button, count, el, isViewerBusy, note, redraw, table, withProperties } from "./parts.js";
+import { FRESH_MAX_MS, ask, button, count, el, isViewerBusy, note, redraw, table, withProperties } from "./parts.js";
 
 const TYPING_PAUSE_MS = 150;
 
@@ -10,7 +10,9 @@ export const place = () => Object.fromEntries(new URLSearchParams(location.hash.
 export function source(path, parameters, show) {
   const failure = el("div.failure");
   let awaited = null;
+  let askedAt;
   const run = async (maySkip) => {
+    askedAt = Date.now();
     const own = (awaited = ask(path, parameters()).then((answer) => ({ answer }), (error) => ({ error })));
     const { answer, error } = await own;
     // The viewer has asked for something else meanwhile.
@@ -19,13 +21,17 @@ export function source(path, parameters, show) {
     redraw(failure, error && note(true, `No ${path}:`, `${error.message}.`));
     if (answer && !(maySkip && isViewerBusy())) show(answer);
   };
-  return { failure, load: () => run(false), refresh: () => awaited === null && run(true) };
+  const refresh = () => {
+    if (awaited === null) run(true);
+    else if (Date.now() - askedAt > FRESH_MAX_MS / 2) redraw(failure, note(false, "Waiting:", `the node is slow to report the ${path}.`));
+  };
+  return { failure, load: () => run(false), refresh };
 }
 
 /** Keeps the changes in the address, so that a link and the Back button lead to the same rows. */
 export function remember(changes) {
   const kept = Object.entries({ ...place(), first: null, ...changes }).filter(([, value]) => value);
-  history.replaceState(null, "", "#" + new URLSearchParams(kept));
+  history.replaceState(history.state, "", "#" + new URLSearchParams(kept));
 }
 
 export function pager({ first, per_page: step, matching }, load) {

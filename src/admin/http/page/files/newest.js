@@ -1,6 +1,6 @@
 // The newest records of all partitions. The node merges some hundred partitions per request.
 
-import { ask, count, counted, el, note } from "./parts.js";
+import { ask, count, counted, el, note, redraw } from "./parts.js";
 import { RECORDS_MAX, recordsTable, skippedNotes } from "./record.js";
 
 /** So many unread partitions, and so many skipped ranges, are named. */
@@ -16,7 +16,7 @@ export async function showNewestOfAll(node, { topic, decode }) {
     } catch (error) {
       found.failure = error;
     }
-    node.replaceChildren(result(found));
+    redraw(node, result(found));
   }
 }
 

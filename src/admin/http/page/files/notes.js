@@ -1,6 +1,7 @@
 // Hints, problems and warnings.
 
-import { count, el, groupLink, note, plain, seconds, withProperties } from "./parts.js";
+import { partitionNames, partitionNotes } from "./health.js";
+import { el, groupLink, note, plain, seconds, withProperties } from "./parts.js";
 
 const LEADS = {
   quorum_lost: "Quorum lost.",
@@ -37,21 +38,21 @@ export function hintNotes(status, isWanted) {
   });
 }
 
-/** Red notes stand above amber ones. */
-export function notes(status) {
-  // The hint says the same.
-  const isTold = (finding) => (finding.kind === "controller_quorum_lost" && blames(status, "quorum_lost", "node", null)) ||
-    (finding.kind === "tier_owner_conflict" && blames(status, finding.kind, "topic", null)) ||
-    (finding.partition && blames(status, finding.kind, "topic", finding.partition[0]));
-  const findings = status.findings.filter((finding) => !isTold(finding)).map((finding) => {
-    const more = finding.partition_count > 1 ? ` and ${count(finding.partition_count - 1)} more` : "";
-    return note(finding.is_problem, finding.is_problem ? "Problem." : "Warning.",
-      finding.node !== null && `Node ${finding.node}: `, finding.partition && `${finding.partition.join("-")}${more}: `,
-      plain(finding.message), finding.command && ["; run ", el("code", finding.command)], ".");
-  });
-  // One finding covers the hints of all nodes whose requests to the bucket fail.
-  const hasOutage = status.findings.some((finding) => ["tier_bucket_failing", "tier_records_unreadable"].includes(finding.kind));
-  const hints = hintNotes(status, (hint) => !(hasOutage && hint.kind === "tier_bucket_failing"));
-  const all = [...hints, ...findings].sort((a, b) => b.matches(".grave") - a.matches(".grave"));
-  return withProperties(el("div", all), { id: "notes" });
+/** The message and the command refer to the first partition. */
+function findingNote({ is_problem: isProblem, node, partitions: [first, ...others] = [], partition_count: total, message, command }) {
+  return note(isProblem, isProblem ? "Problem." : "Warning.", node !== null && `Node ${node}: `,
+    first && [partitionNames([first]), total > 1 && [" (", others.length > 0 && "also ", partitionNames(others, total - 1), ")"], ": "],
+    plain(message), command && ["; run ", el("code", plain(command))], ".");
+}
+
+/** Returns the notes about the cluster, or about `topic`. Red notes stand above amber ones. */
+export function notes(status, topic) {
+  const findings = status.findings.filter((finding) => topic === undefined || finding.partitions?.some(([name]) => name === topic));
+  // A finding has the remedy, so it replaces a hint that reports the same.
+  const repeats = (hint, { kind, partition }) => (hint.kind === "tier_bucket_failing"
+    ? [hint.kind, "tier_records_unreadable"].includes(kind)
+    : hint.kind === kind && hint.topic === (partition?.[0] ?? null));
+  const hints = hintNotes(status, (hint) => (topic === undefined || hint.topic === topic) && !findings.some((one) => repeats(hint, one)));
+  const all = [...hints, ...partitionNotes(status, topic), ...findings.map(findingNote)];
+  return withProperties(el("div", all.sort((a, b) => b.matches(".grave") - a.matches(".grave"))), { id: "notes" });
 }

@@ -3,6 +3,12 @@
 const SVG = "http://www.w3.org/2000/svg";
 /** A node that takes longer is told to be silent. */
 const ANSWER_MAX_MS = 15000;
+/** Figures are marked as old after this time, in which three refreshes are due. */
+export const FRESH_MAX_MS = 6000;
+/** The HTTP status for a partition that can't be read at present. */
+export const UNAVAILABLE = 503;
+/** So many numbers are listed in a sentence. */
+const NUMBERS_MAX = 10;
 
 /** `spec` is "tag.class.class". Children that are null, undefined or false are left out. */
 export function el(spec, ...children) {
@@ -20,7 +26,7 @@ export function withProperties(node, properties) {
 /** Text that a client chose: what is invisible or turns the direction of a line is spelt out. */
 export function plain(text) {
   const spell = (c) => "\\u" + c.codePointAt(0).toString(16).padStart(4, "0");
-  return text.replace(/[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/g, spell);
+  return text.replace(/[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060\u2066-\u2069\ufeff]/g, spell);
 }
 
 export function name(text) {
@@ -52,15 +58,37 @@ addEventListener("pointerdown", () => (isPressed = true));
 for (const event of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(event, () => (isPressed = false));
 
 /** A redraw would swallow a click, or take away text that the viewer is about to copy. */
-export const isViewerBusy = () => isPressed || !getSelection().isCollapsed;
+export function isViewerBusy() {
+  const selection = getSelection();
+  if (isPressed || selection.isCollapsed) return isPressed;
+  const range = selection.getRangeAt(0);
+  // A refresh leaves the records alone.
+  return range.intersectsNode(document.getElementById("view")) && !document.getElementById("records")?.contains(range.commonAncestorContainer);
+}
 
-/** Replaces the children. The keyboard's focus stays on the same link or button. */
+/** Replaces the children, and keeps the keyboard's focus. */
 export function redraw(node, ...children) {
+  keepingFocus(node, () => node.replaceChildren(...el("div", children).childNodes));
+}
+
+/**
+ * Runs `change`. If that removes the focused element from `node`, the focus moves to the link or
+ * button with the same text, or else to the nearest one, or else to `node`.
+ */
+export function keepingFocus(node, change) {
   const focused = document.activeElement;
-  const twins = () => [...node.querySelectorAll("a, button")].filter((one) => one.isEqualNode(focused));
-  const index = twins().indexOf(focused);
-  node.replaceChildren(...el("div", children).childNodes);
-  twins()[index]?.focus({ preventScroll: true });
+  if (!node.contains(focused)) return change();
+  const controls = () => [...node.querySelectorAll("a, button:enabled")];
+  const twins = () => controls().filter((one) => one.textContent === focused.textContent);
+  const [twin, position] = [twins().indexOf(focused), controls().indexOf(focused)];
+  change();
+  if (!focused.isConnected) focusOn(twins()[twin] ?? controls()[Math.min(position, controls().length - 1)] ?? node);
+}
+
+/** Focuses any element. The Tab key goes on from there. */
+export function focusOn(node) {
+  if (node.tabIndex < 0) node.tabIndex = -1;
+  node.focus({ preventScroll: true });
 }
 
 export function warnIf(isDue, ...content) {
@@ -124,6 +152,8 @@ const rounded = (value) => value.toFixed(value < 9.95 ? 1 : 0);
 export const count = (number) => number.toLocaleString("en-US");
 export const counted = (number, one) => `${count(number)} ${one}${number === 1 ? "" : "s"}`;
 export const offset = (text) => known(text, () => count(BigInt(text)));
+export const numbers = (one, all) =>
+  `${one}${all.length === 1 ? "" : "s"} ${all.slice(0, NUMBERS_MAX).join(", ")}${all.length > NUMBERS_MAX ? ` and ${count(all.length - NUMBERS_MAX)} more` : ""}`;
 export const rate = (number) => `${bytes(number)}/s`;
 
 export function bytes(number) {
@@ -145,7 +175,7 @@ export function seconds(all) {
   return all < 172800 ? `${Math.round(all / 3600)} hours` : `${count(Math.round(all / 86400))} days`;
 }
 
-/** Asks this node. Throws an error whose message is a sentence for the viewer. */
+/** Asks this node. Throws an error with a sentence for the viewer, and any HTTP `status`. */
 export async function ask(path, parameters = {}) {
   // The document's own address may have a password in it, which fetch refuses.
   const address = new URL(`api/${path}`, location.origin + location.pathname);
@@ -158,6 +188,6 @@ export async function ask(path, parameters = {}) {
     throw new Error("this node doesn't answer; every other node has this page too");
   }
   const body = response.headers.get("content-type") === "application/json" ? JSON.parse(text) : { error: text.trim() };
-  if (!response.ok) throw new Error(body.error);
+  if (!response.ok) throw withProperties(new Error(body.error), { status: response.status });
   return body;
 }

@@ -1,17 +1,22 @@
 // The records of one topic: the form, and what it finds by offset, time, key or text.
 
 import { showNewestOfAll } from "./newest.js";
-import { button, count, counted, el, note, section, withProperties } from "./parts.js";
+import { UNAVAILABLE, button, el, focusOn, note, redraw, section, withProperties } from "./parts.js";
 import { RECORDS_MAX, askRecords, openLinkedRecord, recordsTable, skippedNotes } from "./record.js";
+import { find } from "./search.js";
 import { tailView } from "./tail.js";
 
-/** A search pauses after this time, or once it has found `RECORDS_MAX` records. */
-const SEARCH_MAX_MS = 10000;
-
+/** The browser's history keeps what is shown, so that Back and a reload lead to it again. */
 export function recordsPart(topic) {
   const field = (label, properties) => el("label", label, withProperties(el("input"), { autocomplete: "off", ...properties }));
-  // The choice outlasts a reset of the form.
-  const onchange = ({ target }) => (target.defaultChecked = target.checked);
+  const onchange = ({ target }) => {
+    // The choice outlasts a reset of the form.
+    target.defaultChecked = target.checked;
+    if (!shown) return;
+    const fields = { ...shown.fields, decode: target.checked ? "true" : "" };
+    // A search starts again, because decoding changes what matches.
+    show({ ...shown, fields, position: fields.key || fields.text ? undefined : shown.position });
+  };
   const form = el("form",
     field("partition", { name: "partition", type: "number", min: 0, placeholder: "all" }),
     field("from offset", { name: "offset", inputMode: "numeric", pattern: " *[0-9]+(,[0-9]{3})* *" }),
@@ -20,37 +25,64 @@ export function recordsPart(topic) {
     field("key or value contains", { name: "text" }),
     field("decode by schema", { name: "decode", type: "checkbox", value: "true", onchange }),
     withProperties(el("button", "Show records"), { type: "submit" }),
-    button("Live tail", () => form.reportValidity() && show(tailView(wanted()))));
+    button("Live tail", () => form.reportValidity() && show({ fields: filledIn(), isTail: true })));
+  const filledIn = () => Object.fromEntries(new FormData(form));
   const content = el("div");
-  // A search or a tail ends when its element leaves the document.
-  const show = (node) => content.replaceChildren(node);
-  const wanted = () => {
-    const fields = Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, value || null]));
-    // The tables of partitions and groups show offsets with commas.
-    const offset = fields.offset && fields.offset.replace(/[ ,]/g, "");
-    return { ...fields, topic, offset, time: fields.time && new Date(fields.time).getTime() };
+  /** The request whose records are shown: the form's `fields`, `isTail`, and a `position`. */
+  let shown;
+  const show = (request) => {
+    const [search, node] = [parsed(topic, request.fields), el("div")];
+    shown = { id: Date.now(), ...request };
+    const keep = (position) => history.replaceState({ ...history.state, request: Object.assign(shown, { position }) }, "");
+    keep(request.position);
+    // A search or a tail ends when its element leaves the document.
+    content.replaceChildren(node);
+    if (request.isTail) node.append(tailView(search));
+    else if ((search.key ?? search.text) !== null) find(node, search, keep, request.position);
+    else if ((search.partition ?? search.offset ?? search.time) !== null) browse(node, search, keep, request.position);
+    else showNewestOfAll(node, search);
   };
   form.onsubmit = (event) => {
     event.preventDefault();
-    const [search, node] = [wanted(), el("div")];
-    show(node);
-    if ((search.partition ?? search.offset ?? search.time ?? search.key ?? search.text) === null) showNewestOfAll(node, search);
-    else if ((search.key ?? search.text) === null) browse(node, search);
-    else find(node, search, { partition: search.partition, records: 0, partitions: 0, matches: 0 });
+    show({ fields: filledIn() });
   };
   const showNewest = (partition) => {
     form.reset();
     form.elements.partition.value = partition;
     form.requestSubmit();
     form.scrollIntoView({ block: "center" });
+    focusOn(content);
   };
+  /** Follows a step between the results and one of their records. Returns false for any other. */
+  const follow = () => {
+    if (!shown || history.state?.request?.id !== shown.id) return false;
+    openLinkedRecord();
+    return true;
+  };
+
+  const kept = history.state?.request;
+  if (kept) {
+    const { decode, ...texts } = kept.fields;
+    Object.entries(texts).forEach(([name, text]) => (form.elements[name].value = text));
+    form.elements.decode.defaultChecked = Boolean(decode);
+    // Reading needs the view in the document.
+    queueMicrotask(() => show(kept));
+  }
   openLinkedRecord();
-  return { node: section("records", "Records", "leave the fields empty for the newest of all partitions", form, content), showNewest };
+  return { node: section("records", "Records", "leave the fields empty for the newest of all partitions", form, content), showNewest, follow };
+}
+
+/** Returns the parameters of a request for the texts of the form. */
+function parsed(topic, texts) {
+  const fields = Object.fromEntries(Object.entries(texts).map(([name, value]) => [name, value || null]));
+  // The tables of partitions and groups show offsets with commas.
+  const offset = fields.offset && fields.offset.replace(/[ ,]/g, "");
+  return { ...fields, topic, offset, time: fields.time && new Date(fields.time).getTime() };
 }
 
 /** Shows consecutive records of one partition. `place` overrides where the form says that they start. */
-async function browse(node, search, place = {}) {
-  const turn = (text, to) => [button(text, () => browse(node, search, to)), " "];
+async function browse(node, search, keep, place = {}) {
+  const turn = (text, to) => [button(text, () => browse(node, search, keep, to)), " "];
   const page = ({ partition, partition_count: total, start, from, next, records, skipped }) => [
     search.partition === null && total > 1 && el("p", el("span.faint", `Only partition ${partition} is shown. `),
       turn("Next partition", { partition: (partition + 1) % total })),
@@ -60,51 +92,10 @@ async function browse(node, search, place = {}) {
       BigInt(from) > BigInt(start) && turn("Earlier", { partition, time: null, offset: BigInt(from) - BigInt(RECORDS_MAX) }),
       next !== null && turn("Later", { partition, time: null, offset: next })),
   ];
-  const failed = (error) => [note(true, "No records:", `${error.message}.`), turn("Try again", place)];
+  const failed = (error) => [note(true, "No records:", `${error.message}.`), turn("Try again", place),
+    search.partition === null && error.status === UNAVAILABLE && turn("Next partition", { partition: (place.partition ?? 0) + 1 })];
+  keep(place);
   node.classList.add("stale");
-  node.replaceChildren(el("div", await askRecords({ ...search, ...place }).then(page, failed)));
+  redraw(node, await askRecords({ ...search, ...place }).then(page, failed));
   node.classList.remove("stale");
-}
-
-/** Searches on from `progress`, which has the next `partition` and `offset`, and counts what was searched. */
-async function find(node, search, progress) {
-  const [found, skipped, state] = [[], [], el("p.faint", "Searching…")];
-  const until = performance.now() + SEARCH_MAX_MS;
-  let failure;
-  node.replaceChildren(state);
-  try {
-    while (node.isConnected && !progress.isOver && found.length < RECORDS_MAX && performance.now() < until) {
-      const { partition, offset } = progress;
-      const answer = await askRecords({ ...search, partition, ...(offset && { offset, time: null }) });
-      found.push(...answer.records);
-      skipped.push(...answer.skipped);
-      progress = advanced(progress, search, answer);
-      state.textContent = `Searching… ${told(progress)}`;
-    }
-  } catch (error) {
-    failure = error;
-  }
-  node.replaceChildren(el("div",
-    failure && note(true, "The search has stopped:", `${failure.message}.`),
-    skippedNotes(skipped),
-    el("p", progress.total && el("span.faint", told(progress), " "), !progress.isOver && button("Search on", () => find(node, search, progress))),
-    found.length > 0 && recordsTable(found)));
-}
-
-/** A search for a key starts where Kafka's default partitioner puts it, and goes through all partitions, because producers differ. */
-function advanced(progress, search, answer) {
-  const isAtEnd = answer.next === null;
-  const [partitions, total] = [progress.partitions + Number(isAtEnd), search.partition === null ? answer.partition_count : 1];
-  return {
-    partition: (answer.partition + Number(isAtEnd)) % answer.partition_count, offset: answer.next, end: answer.end,
-    records: progress.records + answer.scanned_records, matches: progress.matches + answer.records.length,
-    partitions, total, isOver: partitions >= total,
-  };
-}
-
-function told({ partition, offset, end, records, matches, partitions, total, isOver }) {
-  const searched = `Searched ${counted(records, "record")} and found ${count(matches)}.`;
-  if (isOver) return `${matches ? "" : "No such records. "}${searched} The search has reached the end of ${counted(total, "partition")}.`;
-  const done = total > 1 ? ` ${count(partitions)} of ${count(total)} partitions done.` : "";
-  return `${searched}${done} Next is partition ${partition}${offset ? `, offset ${offset} of ${end}` : ""}.`;
 }

@@ -1,6 +1,6 @@
 // The live tail. Each round asks where one page of partitions ends, and reads those that have grown.
 
-import { ask, button, count, counted, el, note } from "./parts.js";
+import { ask, button, count, counted, el, keepingFocus, note, numbers, plain } from "./parts.js";
 import { RECORDS_MAX, askRecords, recordsTable, skippedNotes } from "./record.js";
 
 /** So many records are shown, and one round takes no more. */
@@ -15,6 +15,7 @@ export function tailView(search) {
   const tail = new Tail(search);
   const [state, notes, list] = [el("span.faint"), el("div"), recordsTable([])];
   let isPaused = false;
+  let shownTopicId;
   const pause = button("Pause", () => { isPaused = !isPaused; showState(); });
   const node = el("div", el("p", pause, " ", state), notes, list);
   const showState = () => {
@@ -23,8 +24,12 @@ export function tailView(search) {
   };
   const show = () => {
     const rows = list.tBodies[0];
-    rows.prepend(...recordsTable(tail.take()).tBodies[0].rows);
-    while (rows.rows.length > ROWS_MAX) rows.lastChild.remove();
+    keepingFocus(node, () => {
+      if (shownTopicId !== tail.topicId) rows.replaceChildren();
+      rows.prepend(...recordsTable(tail.take()).tBodies[0].rows);
+      while (rows.rows.length > ROWS_MAX) rows.lastChild.remove();
+    });
+    shownTopicId = tail.topicId;
     notes.replaceChildren(el("div", tail.notes()));
     showState();
   };
@@ -50,6 +55,10 @@ class Tail {
   #skippedOffsets = 0n;
   #skippedBatches = [];
   #search;
+  #isRecreated = false;
+  /** Why a filter could not be compared with a decoded record. */
+  #undecodedReason = null;
+  topicId = null;
   failure = null;
 
   constructor(search) {
@@ -79,10 +88,11 @@ class Tail {
   }
 
   notes() {
-    const [silent] = this.#silent;
     return [
       this.failure && note(true, "The tail waits:", `${this.failure.message}.`),
-      silent !== undefined && note(true, "No answer", `from ${counted(this.#silent.size, "partition")}, such as partition ${silent}.`),
+      this.#isRecreated && note(false, "The topic was deleted and created again.", "Only the new topic's records are shown."),
+      this.#silent.size > 0 && note(true, "No answer", `from ${numbers("partition", [...this.#silent])}.`),
+      this.#undecodedReason && note(false, "Matches may be missing.", `Some records were not decoded: ${plain(this.#undecodedReason)}.`),
       this.#skippedOffsets > 0 && note(false, "Skipped:", `${counted(Number(this.#skippedOffsets), "offset")} so far, to keep up. `,
         el("code", "corelog consume"), " shows every record."),
       skippedNotes(this.#skippedBatches),
@@ -92,12 +102,21 @@ class Tail {
   /** Those with the least lag come first, so that a busy partition gets only the rows that the others leave. */
   async #grownPartitions() {
     const { topic, partition } = this.#search;
-    const { partitions, partition_count: total, per_page: perPage } = await ask("partitions", { topic, first: partition ?? this.#first });
+    const { topic_id: id, partitions, partition_count: total, per_page: perPage } = await ask("partitions", { topic, first: partition ?? this.#first });
+    if (this.topicId !== null && this.topicId !== id) this.#restart();
+    this.topicId = id;
     if (partition >= total) throw new Error(`the topic has the partitions 0 to ${total - 1}`);
     if (partition === null && total > perPage) this.scope = `${count(total)} partitions, ${perPage} at a time`;
     this.#first = this.#first + perPage < total ? this.#first + perPage : 0;
     const rows = partition === null ? partitions : partitions.slice(0, 1);
     return rows.flatMap((row) => this.#growth(row)).sort((a, b) => a.lag - b.lag);
+  }
+
+  #restart() {
+    this.#isRecreated = true;
+    this.#next.clear();
+    this.#silent.clear();
+    [this.#skippedOffsets, this.#skippedBatches, this.#undecodedReason] = [0n, [], null];
   }
 
   #growth({ partition, start, end }) {
@@ -106,7 +125,9 @@ class Tail {
       return [];
     }
     this.#silent.delete(partition);
-    // The topic was deleted and created again.
+    // All records of a new topic were written during the tail.
+    if (this.#isRecreated && !this.#next.has(partition)) this.#next.set(partition, BigInt(start));
+    // A recovery has removed the end of the log.
     if (this.#next.get(partition) > BigInt(end)) this.#next.delete(partition);
     const lag = Number(BigInt(end) - (this.#next.get(partition) ?? BigInt(start)));
     if (lag > 0) return [{ partition, end: BigInt(end), lag }];
@@ -121,6 +142,9 @@ class Tail {
     let offset = end - BigInt(Math.min(lag, lagMax));
     for (let left = share; left > 0 && offset < end; left -= RECORDS_MAX) {
       const answer = await askRecords({ topic, partition, offset, key, text, decode });
+      // The next round starts with the new topic.
+      if (answer.topic_id !== this.topicId) return;
+      this.#undecodedReason ??= answer.undecoded.reason;
       const [from, expected] = [BigInt(answer.from), this.#next.get(partition)];
       if (from > expected) this.#skippedOffsets += from - expected;
       if (answer.skipped.length > 0) this.#skippedBatches = answer.skipped;

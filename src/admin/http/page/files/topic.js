@@ -1,11 +1,11 @@
 // The view of one topic: its figures, groups, settings, partitions and records.
 
 import { MIRROR_COLUMNS, TIER_COLUMNS } from "./cluster.js";
-import { figure } from "./lists.js";
+import { figure, lagInTime } from "./lists.js";
 import { gapNotes, pager, place, source } from "./live.js";
-import { hintNotes } from "./notes.js";
+import { notes } from "./notes.js";
 import {
-  bytes, card, count, el, groupLink, known, name, offset, portion, rate, redraw, seconds, section, table, withProperties,
+  bytes, card, count, el, groupLink, known, name, offset, portion, rate, redraw, section, table, withProperties,
 } from "./parts.js";
 import { recordsPart } from "./records.js";
 import { allSettings, changedSettings } from "./settings.js";
@@ -26,13 +26,13 @@ export function topicView(topic) {
   const update = (status) => {
     const mirror = status.mirrors?.find((one) => one.topic === topic);
     const tiered = status.tiered_topics?.find((one) => one.topic === topic);
-    redraw(hints, hintNotes(status, (hint) => hint.topic === topic),
+    redraw(hints, notes(status, topic),
       mirror && section("mirror", "Mirror", null, table(MIRROR_COLUMNS, [mirror])),
       tiered && section("tiered", "Tiered storage", null, table(TIER_COLUMNS, [tiered])));
     about.refresh();
     partitions.refresh();
   };
-  return { node, update };
+  return { node, update, follow: (to) => to.topic === topic && records.follow() };
 }
 
 function cards(topic) {
@@ -47,7 +47,7 @@ function groups({ groups: all, group_count: total }) {
   return section("readers", "Consumer groups", "and their lag in this topic", total === 0 ? el("p.faint", "No groups to show.") : table([
     ["group", (group) => groupLink(group.id), "words"],
     figure("lag", "lag_records", count),
-    figure("lag in time", "lag_seconds", seconds),
+    lagInTime(),
   ], all), total > all.length && el("p.faint", `and ${count(total - all.length)} more`));
 }
 
