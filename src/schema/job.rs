@@ -106,9 +106,16 @@ impl Job {
             ),
             Self::Decode(source, payloads) => {
                 let codec = RecordCodec::new(source)?;
-                let decode = |payload| {
+                let decode = |payload: &String| -> Result<String, SchemaError> {
                     let payload = BASE64_STANDARD.decode(payload).map_err(SchemaError::new)?;
-                    codec.decode(&payload, PAGE_LIMITS)
+                    let json = codec.decode(&payload, PAGE_LIMITS)?;
+                    // Any JSON can be decoded. Only encoding checks it against the schema.
+                    if let RecordCodec::Json(codec) = &codec {
+                        codec.encode(&payload).map_err(|SchemaError(reason)| {
+                            SchemaError(format!("it doesn't pass its schema: {reason}"))
+                        })?;
+                    }
+                    Ok(json)
                 };
                 JobOutput::Records(payloads.iter().map(decode).collect())
             }

@@ -282,6 +282,16 @@ def check_reasons_for_not_decoding(browser):
     search(browser, "Only the stored bytes of 1 record were compared", text="5001", offset=1100)
 
 
+def check_violation_of_json_schema(browser):
+    corelog("topic", "create", "prices", "-p", "1", "-r", "1")
+    header = register("prices-value", {"type": "object", "properties": {"cents": {"type": "integer"}}})
+    produce_bytes("prices", [(b"good", header + b'{"cents":1}'), (b"bad", header + b'{"cents":"one"}')])
+    visit(browser, "topic=prices")
+    set_decoding(browser, True)
+    assert search(browser, "decoded by schema id", partition=0) == ['{\n  "cents": 1\n}', '{\n  "cents": "one"\n}']
+    assert browser.text("#records").count("not decoded: it doesn't pass its schema: ") == 1, browser.text("#records")
+
+
 def check_results_outlast_back_and_reload(browser):
     visit(browser, "topic=events&again")
     search(browser, "Search on", text="event-1-")
@@ -460,6 +470,7 @@ def main():
         check_decoded_search(browser, fill_parcels())
         check_decoding_needs_no_further_click(browser)
         check_reasons_for_not_decoding(browser)
+        check_violation_of_json_schema(browser)
         check_results_outlast_back_and_reload(browser)
         check_focus(browser)
         check_tail_of_recreated_topic(browser)
