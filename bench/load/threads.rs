@@ -37,6 +37,10 @@ pub(crate) type FallibleThread<T> = JoinHandle<Result<T, Error>>;
 pub(crate) struct LoadEnding {
     /// The length of the measurement window, or of the part before the load ended.
     pub measured: Duration,
+    /// Whether the load was told to stop before the window's end.
+    pub was_stopped: bool,
+    /// Whether a closed loop has sent all the requests that it may.
+    pub is_budget_spent: bool,
     pub cpu_time: Duration,
     /// The number of producing threads.
     pub workers: usize,
@@ -298,6 +302,8 @@ impl RunThreads {
         }
         LoadEnding {
             measured: end.since(self.window.begin),
+            was_stopped: self.stop.requested_at().is_some_and(|time| time < self.window.end),
+            is_budget_spent: self.budget.is_spent(),
             cpu_time: clock::cpu_time().saturating_sub(self.cpu_time_before),
             workers,
             failures: Vec::from_iter(failures),

@@ -34,6 +34,9 @@ pub(crate) struct RemoteGenerators {
     /// The measurement window, by the controller's clock.
     window: MeasurementWindow,
     stop: StopSignal,
+    /// Requested once a generator has sent all its requests. The others then stop too, because the
+    /// time in which they ran alone would lower the rate.
+    budget_spent: StopSignal,
 }
 
 /// One generator, and what it has reported so far.
@@ -70,9 +73,12 @@ impl RemoteGenerators {
         backlog: Option<&BenchTarget>,
         stop: &StopSignal,
     ) -> Result<Self, Error> {
+        let budget_spent = StopSignal::default();
         // One after the other, because SSH may ask the user a question about each.
         let commands = settings.generators.iter().zip(1..);
-        let links = commands.map(|(command, number)| connect(number, command, stop));
+        let links = commands.map(|(command, number)| {
+            check_version(GeneratorLink::spawn(number, command, budget_spent.clone())?, stop)
+        });
         let mut links = links.collect::<Result<Vec<_>, _>>()?;
 
         let count = links.len();
@@ -96,7 +102,7 @@ impl RemoteGenerators {
         }
 
         let window = MeasurementWindow::of_run(settings, start);
-        Ok(Self { generators, window, stop: stop.clone() })
+        Ok(Self { generators, window, stop: stop.clone(), budget_spent })
     }
 
     /// Returns the first generator's description of its host, and its overhead.
@@ -146,19 +152,19 @@ impl RemoteGenerators {
 
     /// Waits for the next statistics of a generator. Returns `None` if it has ended or is lost.
     fn next_interval(&mut self, index: usize) -> Option<IntervalStats> {
-        let deadline = clock::now() + SILENCE_MAX;
+        let waiting_since = clock::now();
         while self.generators[index].ending.is_none() {
-            if self.stop.is_requested() {
+            if self.stop.is_requested() || self.budget_spent.is_requested() {
                 self.stop_all();
             }
 
             let generator = &mut self.generators[index];
-            match generator.receive_interval(deadline) {
+            match generator.receive_interval(waiting_since + SILENCE_MAX) {
                 Ok(None) => {}
                 Ok(stats) => return stats,
                 Err(error) => {
                     generator.ending = Some(LoadEnding {
-                        measured: clock::now().min(self.window.end).since(self.window.begin),
+                        measured: waiting_since.min(self.window.end).since(self.window.begin),
                         failures: vec![error.to_string()],
                         ..LoadEnding::default()
                     });
@@ -211,6 +217,9 @@ impl RunningGenerator {
                 self.requests_late += stats.published.late;
                 Ok(Some(*stats))
             }
+            Some(Report::Ended(ending)) if ending.was_stopped && self.link.is_input_open() => {
+                Err(self.link.error("ended early, because its input was closed"))
+            }
             Some(Report::Ended(mut ending)) => {
                 for failure in &mut ending.failures {
                     *failure = format!("generator {}: {failure}", self.link.number);
@@ -223,9 +232,8 @@ impl RunningGenerator {
     }
 }
 
-/// Starts a generator, and checks that it runs this version.
-fn connect(number: usize, command: &str, stop: &StopSignal) -> Result<GeneratorLink, Error> {
-    let link = GeneratorLink::spawn(number, command)?;
+/// Waits for a new generator's first report, and checks that it runs this version.
+fn check_version(link: GeneratorLink, stop: &StopSignal) -> Result<GeneratorLink, Error> {
     match receive_before_start(&link, stop)? {
         Report::Version(version) if version == VERSION => Ok(link),
         Report::Version(version) => {

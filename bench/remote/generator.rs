@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use corelog_base::Monotonic;
 use corelog_connect::Security;
@@ -14,6 +15,10 @@ use crate::driver::dispatch::TopicLayout;
 use crate::load::budget::RequestBudget;
 use crate::load::threads::{RunConnections, RunThreads, spawn_thread};
 use crate::{BenchTarget, Error, ErrorKind, GeneratorOverhead, StopSignal, clock, environment};
+
+/// The longest time between two reports of a generator that has not stood still. A closed loop has
+/// no schedule that would show that, so it would look like a pause of the broker.
+const REPORT_GAP_MAX: Duration = Duration::from_secs(3);
 
 /// The share of a run's load that the process which started this one has ordered.
 #[derive(Debug)]
@@ -66,7 +71,11 @@ impl AssignedLoad {
         let lateness = clock::now().since(start);
 
         let mut totals = threads.new_totals();
+        let (mut reported_at, mut longest_gap) = (start, Duration::ZERO);
         let mut ending = threads.finish(&mut totals, &mut |totals| {
+            let now = clock::now().min(totals.published.window.end);
+            longest_gap = longest_gap.max(now.since(std::mem::replace(&mut reported_at, now)));
+
             let active_period = totals.latest.consumed.active_period;
             let report = Report::Interval {
                 stats: Box::new(totals.latest.clone()),
@@ -80,6 +89,9 @@ impl AssignedLoad {
         if !lateness.is_zero() {
             let ms = lateness.as_secs_f64() * 1e3;
             ending.failures.push(format!("it missed the common start by {ms:.1} ms"));
+        }
+        if longest_gap > REPORT_GAP_MAX {
+            ending.failures.push(format!("it was late: no report for {longest_gap:.1?}"));
         }
         send(&Report::Ended(ending))
     }

@@ -9,7 +9,7 @@ use corelog_base::Monotonic;
 
 use super::messages::{Order, Report, read_messages, write_message};
 use crate::load::threads::spawn_thread;
-use crate::{Error, ErrorKind, clock};
+use crate::{Error, ErrorKind, StopSignal, clock};
 
 /// The longest single wait for a report. Between two, the caller looks for a request to stop.
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,7 +26,12 @@ pub(super) struct GeneratorLink {
 
 impl GeneratorLink {
     /// Runs `command` with the arguments `bench generator`. Its errors go to the user's terminal.
-    pub(super) fn spawn(number: usize, command: &str) -> Result<Self, Error> {
+    /// Requests `budget_spent` as soon as the generator ends for that reason.
+    pub(super) fn spawn(
+        number: usize,
+        command: &str,
+        budget_spent: StopSignal,
+    ) -> Result<Self, Error> {
         // Ctrl-C reaches SSH too, which must outlive it to deliver the last reports. With `exec`,
         // the child is the command itself, and `env` lets that begin with variables.
         let script = format!("trap '' INT; exec env {command} bench generator");
@@ -41,8 +46,14 @@ impl GeneratorLink {
         let (sender, reports) = channel();
         let link = Self { number, child, reports };
         spawn_thread(move || {
-            // A send fails only once the link is dropped.
-            let _ = read_messages(output).try_for_each(|report| sender.send(report).ok());
+            for report in read_messages(output) {
+                if matches!(&report, Ok(Report::Ended(ending)) if ending.is_budget_spent) {
+                    budget_spent.request();
+                }
+                if sender.send(report).is_err() {
+                    break;
+                }
+            }
             Ok(())
         })?;
         Ok(link)
@@ -58,6 +69,10 @@ impl GeneratorLink {
     /// Tells the generator to stop early.
     pub(super) fn close_input(&mut self) {
         self.child.stdin = None;
+    }
+
+    pub(super) fn is_input_open(&self) -> bool {
+        self.child.stdin.is_some()
     }
 
     /// Waits for the next report until `deadline`, or returns `None` after a tenth of a second.

@@ -121,7 +121,9 @@ impl SuiteResult {
         let settings = &plan.settings;
         let pinned =
             if settings.pin.is_empty() { "no".to_owned() } else { format!("{:?}", settings.pin) };
-        let on_loopback = if settings.bootstrap.iter().any(|address| names_this_machine(address)) {
+        let on_loopback = if !settings.generators.is_empty() {
+            "not known"
+        } else if settings.bootstrap.iter().any(|address| names_this_machine(address)) {
             "yes"
         } else {
             "no"

@@ -82,7 +82,7 @@ struct RecoverArgs {
     #[arg(long, value_name = "NODES", value_delimiter = ',')]
     lost: Option<Vec<i32>>,
     /// Go on although some partitions are only in the data directories of other nodes on this
-    /// machine. They start empty, and those directories stay as they are.
+    /// machine. They start empty or incomplete, and those directories stay as they are.
     #[arg(long)]
     only_this_directory: bool,
     #[command(flatten)]

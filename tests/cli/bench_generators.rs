@@ -55,6 +55,17 @@ fn a_lost_generator_ends_the_run_and_makes_it_invalid() {
 }
 
 #[test]
+fn a_generator_whose_input_closes_counts_as_lost() {
+    let broker = Broker::start();
+    // The loop passes on the orders up to the start.
+    let relay = r#"while read -r l; do printf "%s\n" "$l"; case $l in *Start*) break; esac; done"#;
+    let cut_off = format!("sh -c '{relay} | \"$0\" \"$@\"' {CORELOG}");
+    let (code, error, _) = run_with(&broker, &[CORELOG, &cut_off], &["--duration=10m"]);
+
+    assert!(code == 1 && error.contains("generator 2 ended early, because its input"), "{error}");
+}
+
+#[test]
 fn no_load_starts_unless_every_generator_is_ready() {
     let broker = Broker::start();
     for (command, expected) in [

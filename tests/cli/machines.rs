@@ -96,3 +96,35 @@ fn maintenance_takes_the_leaderships_off_a_node_and_gives_them_back() {
     status_is(false, 3);
     assert_ne!(run(&address, &words("cluster maintenance enable 99"), "").0, 0);
 }
+
+#[test]
+fn a_server_with_most_nodes_warns_when_alone_and_keeps_a_partial_copy_only_on_request() {
+    let (mut nodes, join) = nodes(3);
+    for (node, machine) in nodes.iter_mut().zip(["a", "a", "b"]) {
+        node.join_with(&join, &["-s", &format!("machine={machine}")]);
+    }
+    nodes.iter().for_each(|node| node.is_ready());
+    let address = nodes[0].kafka();
+    let ids = Vec::from_iter(nodes.iter().map(|node| node.identity().1));
+
+    until_success(&address, &words("topic create t -p 1 -r 1"));
+    until_success(&address, &words(&format!("cluster partitions move t -p 0:{}", ids[1])));
+    until_json(&address, &words("topic describe t"), |topics| {
+        replicas_of(&topics[0]) == [[ids[1]]]
+    });
+    nodes[2].kill();
+    let warns = |(_, report, _): &CommandOutput| report.contains("only 1 of 2 machines");
+    until_output(&address, &words("cluster health"), warns);
+
+    // The move can't end, because it needs the stopped node too.
+    let move_back = format!("cluster partitions move t -p 0:{},{}", ids[0], ids[2]);
+    until_success(&address, &words(&move_back));
+    until_json(&address, &words("topic describe t"), |topics| {
+        replicas_of(&topics[0])[0].len() == 3
+    });
+
+    nodes.iter_mut().take(2).for_each(|node| node.kill());
+    let line = format!("log recover {} --lost {},{}", nodes[0].data().display(), ids[1], ids[2]);
+    let (code, _, refusal) = run("", &words(&line), "");
+    assert!(code == 1 && refusal.contains("t:0 would start empty or incomplete"), "{refusal}");
+}

@@ -68,6 +68,7 @@ pub(crate) fn cluster_findings(
     super::acls::add_findings(view, reports, &mut findings);
     add_shared_rack_warnings(image, &mut findings);
     super::machines::add_shared_machine_warnings(image, &mut findings);
+    super::machines::add_missing_machines_warning(view, &mut findings);
     super::machines::add_maintenance_warning(image, &mut findings);
 
     report_findings(&findings, view.node, image)

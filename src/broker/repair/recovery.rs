@@ -55,6 +55,9 @@ pub struct RecoverablePartition {
     pub other_nodes: Vec<NodeId>,
     /// Those of them that run on this node's machine.
     pub neighbours: Vec<NodeId>,
+    /// Whether this node has the replica only as the target of a move, which may not have copied
+    /// all records.
+    pub is_move_target: bool,
     /// Whether the bucket may have records of the partition.
     pub is_tiered: bool,
     /// Whether the partition's records are mirrored back to its former source.
@@ -62,10 +65,10 @@ pub struct RecoverablePartition {
 }
 
 impl RecoverablePartition {
-    /// Returns whether the partition would start empty, although another data directory of this
-    /// machine has a replica.
+    /// Returns whether the partition would start empty or with a partial copy, although another
+    /// data directory of this machine has a replica.
     pub fn is_only_in_other_directory(&self) -> bool {
-        self.offsets.is_none() && !self.neighbours.is_empty()
+        (self.offsets.is_none() || self.is_move_target) && !self.neighbours.is_empty()
     }
 
     /// Returns whether the partition would start empty, although the bucket may have its records.
@@ -191,6 +194,7 @@ impl RecoverableNode {
                 .map(|member| member.node)
                 .filter(|node| self.image.share_machine(self.node, *node))
                 .collect(),
+            is_move_target: is_member && !partition.replica_nodes().contains(&self.node),
             is_tiered: self.image.was_ever_tiered(topic.id),
             is_mirrored_in_reverse: topic.is_mirrored_in_reverse(),
         }

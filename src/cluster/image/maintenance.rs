@@ -14,6 +14,16 @@ impl MetadataImage {
             .is_some_and(|value| value == "true")
     }
 
+    /// Returns whether a replica on `node` would have to lead despite maintenance, because no node
+    /// of the partition's `other_replicas` is in service.
+    pub(crate) fn would_lead_in_maintenance(
+        &self,
+        node: NodeId,
+        other_replicas: &[NodeId],
+    ) -> bool {
+        other_replicas.iter().chain([&node]).all(|node| self.is_in_maintenance(*node))
+    }
+
     /// Returns the nodes in maintenance, in ascending order.
     pub fn nodes_in_maintenance(&self) -> Vec<NodeId> {
         self.nodes().map(|node| node.id).filter(|node| self.is_in_maintenance(*node)).collect()

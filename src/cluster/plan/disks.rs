@@ -79,7 +79,7 @@ fn shed_replicas(
         let recipients = layout
             .eligible_nodes()
             .map(|node| node.id)
-            .filter(|to| !nodes.contains(to))
+            .filter(|to| !nodes.contains(to) && !image.would_lead_in_maintenance(*to, &rest))
             .filter_map(|to| {
                 let more_bytes = space.replica_bytes(partition.group, to);
                 let keeps_spread =

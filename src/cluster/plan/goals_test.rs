@@ -258,6 +258,20 @@ fn a_new_partition_waits_for_a_machine_that_is_away_but_not_for_a_lost_one() {
 }
 
 #[test]
+fn no_only_replica_moves_to_a_node_in_maintenance() {
+    let mut world = ModelCluster::new(&[""; 4]);
+    let enable = [crate::testing::set(crate::config::MAINTENANCE_ENABLE, "true")];
+    let node = crate::ConfigResource::Broker(NodeId(1));
+    world.apply(&crate::plan_configs(&world.image, &node, &enable, false).unwrap());
+
+    world.add_topic("single", 40, 1, 0);
+    world.run_until_idle();
+    world.set_state(NodeId(3), NodeState::Draining).unwrap();
+    world.run_until_idle();
+    assert!(world.partitions().all(|partition| partition.replica_nodes() != [NodeId(1)]));
+}
+
+#[test]
 fn nodes_of_one_machine_are_placed_like_those_of_unknown_ones() {
     let placements = [&["laptop"; 4][..], &[]].map(|machines| {
         let mut world = ModelCluster::new(&[""; 4]);

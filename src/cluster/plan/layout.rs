@@ -221,7 +221,8 @@ impl<'a> PlannedLayout<'a> {
 
             // The hash breaks ties, and spreads one node's replicas over all others.
             let hash = placement_hash(partition.group.0, node.id);
-            (fit, leader_count, core_load.replicas, hash, node.id, fill)
+            let is_avoided = self.image.would_lead_in_maintenance(node.id, beside);
+            (fit, is_avoided, leader_count, core_load.replicas, hash, node.id, fill)
         });
 
         match ranked.min() {

@@ -143,6 +143,7 @@ fn choose_donor(
         let remaining = u64::from(layout.load_of(**from).replicas).saturating_sub(1);
         remaining * u64::from(to.cores) >= (u64::from(recipient.replicas) + 1) * u64::from(cores)
             && image.neighbours(to.id, &rest) <= image.neighbours(**from, &rest)
+            && !image.would_lead_in_maintenance(to.id, &rest)
     };
 
     let donors = nodes.iter().enumerate().filter(can_give);

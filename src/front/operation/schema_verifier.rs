@@ -28,6 +28,9 @@ pub(super) const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// The most confirmations of one listener on one core. They take about 1 MiB.
 const CONFIRMATIONS_MAX: usize = 16_384;
 
+/// How long even repetitions of the batches behind an undecided one are refused. Until then, they
+/// may be the first ones on a new connection.
+const REPETITION_DELAY: Duration = Duration::from_secs(10);
 /// The most undecided batches that are remembered.
 const UNDECIDED_BATCHES_MAX: usize = 4096;
 
@@ -58,6 +61,7 @@ struct VerifierState {
 
 /// A producer's batch that was refused because no registry decided on its schemas.
 struct UndecidedBatch {
+    base_sequence: i32,
     refused_at: Monotonic,
     /// The base sequence of this batch, or of the last one that was refused for following it.
     last_refused: i32,
@@ -115,23 +119,30 @@ impl SchemaVerifier {
     /// Returns whether a batch must be refused, because it may have been in flight behind an
     /// undecided one. A partition that has forgotten the producer would accept it first.
     ///
-    /// A producer repeats its batches in order. So any repetition ends the refusals, also if the
-    /// undecided batch itself has gone to another core.
+    /// A producer repeats its batches in order. So a late repetition of a later batch ends the
+    /// refusals too: the undecided one has then gone to another core.
     pub(super) fn refuse_behind_undecided(
         &self,
         key: PartitionKey,
         producer: BatchProducer,
     ) -> bool {
         let entry = (key, producer.id, producer.epoch);
-        self.state.with(|state| match state.undecided.get_mut(&entry) {
-            Some(batch) if is_later_sequence(producer.base_sequence, batch.last_refused) => {
-                batch.last_refused = producer.base_sequence;
-                true
+        let sequence = producer.base_sequence;
+        self.state.with(|state| {
+            let Some(batch) = state.undecided.get_mut(&entry) else {
+                return false;
+            };
+            if is_later_sequence(sequence, batch.last_refused) {
+                batch.last_refused = sequence;
+                return true;
             }
-            _ => {
+
+            let is_refused = is_later_sequence(sequence, batch.base_sequence)
+                && self.now().since(batch.refused_at) < REPETITION_DELAY;
+            if !is_refused {
                 state.undecided.remove(&entry);
-                false
             }
+            is_refused
         })
     }
 
@@ -141,7 +152,9 @@ impl SchemaVerifier {
             return;
         }
 
-        let batch = UndecidedBatch { refused_at: self.now(), last_refused: producer.base_sequence };
+        let base_sequence = producer.base_sequence;
+        let batch =
+            UndecidedBatch { base_sequence, refused_at: self.now(), last_refused: base_sequence };
         self.state.with(|VerifierState { undecided, .. }| {
             if undecided.len() >= UNDECIDED_BATCHES_MAX
                 && let Some((&oldest, _)) = undecided.iter().min_by_key(|(_, old)| old.refused_at)

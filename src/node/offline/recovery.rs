@@ -162,13 +162,15 @@ fn check_no_partition_is_only_in_other_directory(
         return Ok(());
     };
 
+    let more = match elsewhere.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
     Err(Error::new(format!(
-        "nothing was changed: {}:{} and {} more would start empty, although the directories of other nodes on this \
-         machine have them. Without --lost, this command lists them all. Pass --only-this-directory to go on. \
+        "nothing was changed: {}:{}{more} would start empty or incomplete, although another node's directory on this \
+         machine has the records. Without --lost, this command lists them all. Pass --only-this-directory to go on. \
          The other directories stay as they are, so their records can be copied later",
-        first.topic,
-        first.partition,
-        elsewhere.count()
+        first.topic, first.partition
     )))
 }
 

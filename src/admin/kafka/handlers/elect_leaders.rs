@@ -228,6 +228,9 @@ async fn elect_partition(
     if error.code != ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE {
         return error.into();
     }
+    if broker.image(|image| image.is_in_maintenance(preferred)) {
+        return ApiError::new(error.code, format!("node {preferred} is in maintenance")).into();
+    }
 
     let is_out_of_sync = || {
         if broker.runtime().now() < options.isr_announced_by {
@@ -521,7 +524,7 @@ fn preferred_election_error(leader: Option<NodeId>, preferred: NodeId) -> ApiErr
         Some(leader) if leader == preferred => election_not_needed("the preferred replica leads"),
         _ => ApiError::new(
             ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-            "the preferred replica is out of sync, in maintenance, can't be reached, or didn't take over in time",
+            "the preferred replica is out of sync, can't be reached, or didn't take over in time",
         ),
     }
 }
