@@ -142,7 +142,7 @@ fn each_alert_links_to_a_heading_of_the_manual() {
         .filter_map(|line| line.split_once("runbook_url: "))
         .map(|(_, link)| link.trim_matches('"'))
         .collect();
-    assert_eq!(links.len(), 20);
+    assert_eq!(links.len(), 21);
 
     for link in links {
         let (page, anchor) = link.split_once('#').unwrap();
