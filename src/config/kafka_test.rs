@@ -20,7 +20,10 @@ fn every_setting_of_kafka_has_a_meaning() {
 #[test]
 fn only_configs_that_the_broker_obeys_count_as_applied() {
     for definition in broker_definitions() {
-        if definition.is_applied_from_file() || definition.name.starts_with("corelog.") {
+        // Maintenance is set only while a node runs.
+        let is_own = definition.name.starts_with("corelog.")
+            && definition.name != "corelog.maintenance.enable";
+        if definition.is_applied_from_file() || is_own {
             let value = definition.default.unwrap_or("1");
             assert_eq!(
                 translate_setting(definition.name, value),

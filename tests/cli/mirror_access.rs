@@ -235,7 +235,8 @@ fn check_standby_of_recovered_source(flags: &[&str], refusal: &str) {
     drop(mirror);
     nodes[1..].iter_mut().for_each(Node::kill);
     let mut recover = Command::new(BINARY);
-    recover.args(["log", "recover", "--lost", &others.join(",")]).args(flags).arg(nodes[0].data());
+    recover.args(["log", "recover", "--only-this-directory", "--lost", &others.join(",")]);
+    recover.args(flags).arg(nodes[0].data());
     assert!(recover.output().unwrap().status.success());
 
     nodes[0].join(&join);

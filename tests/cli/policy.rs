@@ -106,7 +106,7 @@ fn a_change_through_any_node_holds_on_all_and_survives_their_loss() {
     nodes.iter_mut().for_each(Node::kill);
 
     let mut recover = Command::new(BINARY);
-    recover.args(["log", "recover", "--lost", "2,3"]);
+    recover.args(["log", "recover", "--only-this-directory", "--lost", "2,3"]);
     let output = recover.arg(nodes[0].data()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 

@@ -9,7 +9,8 @@ use super::*;
 
 fn recovers(node: &Node, arguments: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
-    command.args(["log", "recover"]).arg(node.data()).args(arguments);
+    // The nodes stand for separate servers, but they run on one machine.
+    command.args(["log", "recover", "--only-this-directory"]).arg(node.data()).args(arguments);
     command
 }
 

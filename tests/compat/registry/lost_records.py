@@ -174,7 +174,8 @@ def a_lost_controller_quorum_needs_a_floor(context):
     lost_id = ids.register_on(lost)
     for node in lost:
         node.kill()
-    done = subprocess.run([context.binary, "log", "recover", survivor.dir, "--lost", "2,3"], capture_output=True, text=True, check=False)
+    command = [context.binary, "log", "recover", survivor.dir, "--lost", "2,3", "--only-this-directory"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
     cluster.nodes = [survivor]
