@@ -60,7 +60,7 @@ def installs(machine, kind):
     owners = machine.sh(f"stat -c '%U:%G %a' /var/lib/corelog /var/lib/corelog-security /etc/corelog {SETTINGS}")
     same(owners.splitlines(), ["corelog:corelog 700", "corelog:corelog 755", "root:root 755", "root:corelog 640"])
     same(machine.sh("find /var/lib/corelog -perm /077 -o ! -user corelog"), "")
-    same(machine.sh("systemd-analyze verify --man=no corelog.service corelog-tune.service corelog-mirror.service 2>&1"), "")
+    same(machine.sh("systemd-analyze verify --man=no corelog.service corelog@1.service corelog-tune.service corelog-mirror.service 2>&1"), "")
     same(machine.sh("systemctl is-enabled corelog corelog-tune corelog-mirror", code=None).split(), ["enabled", "disabled", "disabled"])
     share = machine.root / ("usr/local/share" if kind == "tar" else "usr/share")
     has(run("man", "-M", share / "man", "corelog-topic-create"), "partitions")
