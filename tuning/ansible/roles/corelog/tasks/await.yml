@@ -1,0 +1,8 @@
+- name: Wait until clients are served by {{ corelog_node.unit }}
+  ansible.builtin.command:
+    argv:
+      - "{{ corelog_server.program }}"
+      - ready
+      - --http={{ corelog_node_settings['http.listen'] | default(corelog_node.http_listen) }}
+      - --wait={{ corelog_wait_seconds }}
+  changed_when: false
