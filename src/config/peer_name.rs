@@ -120,7 +120,9 @@ pub fn parse_peer_names(text: &str) -> Result<Vec<PeerName>, String> {
     if peers.len() > JOIN_NAMES_MAX {
         let count = peers.len();
         return Err(format!(
-            "names {count} nodes, and a cluster is formed by {JOIN_NAMES_MAX} at most"
+            "names {count} nodes, and a cluster is formed by {JOIN_NAMES_MAX} at most. Give three \
+             nodes the same list of their three names. Give each further node these three and its \
+             own: it then joins their cluster"
         ));
     }
 
@@ -174,6 +176,7 @@ mod tests {
             ("a:9292,b", "a list of HOST:PORT"),
             ("a:1,A:1", "names a:1 twice"),
             ("a:1,a:2,a:3,a:4,a:5,a:6", "by 5 at most"),
+            ("a:1,a:2,a:3,a:4,a:5,a:6", "each further node these three and its own"),
         ] {
             let refused = parse_peer_names(text).unwrap_err();
             assert!(refused.contains(expected), "{refused}");

@@ -39,7 +39,11 @@ pub(crate) struct SecurityArgs {
 enum SecurityCommand {
     /// Create the cluster's authority, this node's certificate, and the first administrator. Run it
     /// on one machine only. Never overwrites.
-    Init,
+    Init {
+        /// Do not fail if the directory has an authority and its key. Nothing is changed then.
+        #[arg(long)]
+        if_not_exists: bool,
+    },
     /// Print a token with which machines can join: `corelog serve --token`. Keep it as secret as
     /// the authority's key.
     Token(TokenArgs),
@@ -93,7 +97,7 @@ pub(crate) struct TargetNodeArgs {
 impl SecurityArgs {
     /// Finds the security directory, and runs the subcommand as the owner of that directory.
     pub(crate) fn run(self) -> ExitCode {
-        let is_init = matches!(self.command, SecurityCommand::Init);
+        let is_init = matches!(self.command, SecurityCommand::Init { .. });
         let named = self.dir.clone().filter(|dir| !dir.is_empty());
         let dir = named
             .map(SecurityDir::new)
@@ -120,7 +124,11 @@ impl SecurityArgs {
 
             let authority = || load_authority(&dir).map_err(CommandError::usage);
             match self.command {
-                SecurityCommand::Init => run_init(&dir),
+                // A directory with only the certificate, as of a removed node, is still refused.
+                SecurityCommand::Init { if_not_exists: true } if authority().is_ok() => {
+                    print(&format!("{} has an authority already\n", dir.path().display()))
+                }
+                SecurityCommand::Init { .. } => run_init(&dir),
                 SecurityCommand::Migrate(migrate) => migrate.run(&dir),
                 SecurityCommand::Token(tokens) => tokens.run(&dir, &authority()?).await,
                 SecurityCommand::Authority { step, node, offline } => {

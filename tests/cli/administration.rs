@@ -11,6 +11,9 @@ fn a_user_from_creation_to_deletion_leaves_no_password_behind() {
     node.run_ok("topic create orders-1 payroll");
     let first = node.create_user("billing");
     node.assert_fails("user create billing", 1, &["exists already", "user password billing"]);
+    // The first password logs in below, so this has not replaced it.
+    let repeated = node.run_ok("user create billing --if-not-exists");
+    assert_eq!(repeated, "user 'billing' exists already\n");
 
     fs::write(node.path("input"), "book\n").unwrap();
     node.assert_fails(

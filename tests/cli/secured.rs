@@ -117,6 +117,17 @@ fn three_nodes_form_a_secure_cluster_and_outlive_the_first_machine() {
 }
 
 #[test]
+fn a_repeatable_init_creates_an_authority_and_refuses_one_without_its_key() {
+    let keys = scratch_dir();
+    let init = || security(keys.path(), &["init", "--if-not-exists"]);
+    assert_eq!(init().0, 0);
+
+    fs::remove_file(keys.path().join("authority.key")).unwrap();
+    let (code, _, error) = init();
+    assert!(code == 1 && error.contains("has an authority already"), "{error}");
+}
+
+#[test]
 fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     let keys = scratch_dir();
     let other_keys = scratch_dir();
@@ -125,6 +136,7 @@ fn a_machine_without_a_good_token_is_told_why_and_gets_nothing() {
     let before = fs::read(keys.path().join("authority.key")).unwrap();
     let (code, _, error) = security(keys.path(), &["init"]);
     assert!(code == 1 && error.contains("has an authority already"), "{error}");
+    assert_eq!(security(keys.path(), &["init", "--if-not-exists"]).0, 0);
     assert!(fs::read(keys.path().join("authority.key")).unwrap() == before);
 
     let brief = security(keys.path(), &["token", "--valid-for", "1s"]).1;

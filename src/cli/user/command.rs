@@ -39,7 +39,7 @@ pub(crate) struct UserArgs {
 enum UserCommand {
     /// Create a user. Prints its password once, and settings for a Java and a librdkafka client.
     #[command(alias = "add")]
-    Create(UserPasswordArgs),
+    Create(CreateUserArgs),
     /// List the users, and their mechanisms.
     #[command(visible_alias = "ls")]
     List(ListUsersArgs),
@@ -51,7 +51,17 @@ enum UserCommand {
     Delete(DeleteUsersArgs),
 }
 
-/// The arguments of `corelog user create` and `user password`.
+/// The arguments of `corelog user create`.
+#[derive(Args)]
+struct CreateUserArgs {
+    /// Do not fail if the user exists. Its password stays as it is.
+    #[arg(long)]
+    if_not_exists: bool,
+    #[command(flatten)]
+    user: UserPasswordArgs,
+}
+
+/// The arguments that `corelog user create` and `user password` share.
 #[derive(Args)]
 struct UserPasswordArgs {
     /// The user's name.
@@ -115,9 +125,7 @@ impl UserArgs {
     /// Runs the selected `user` subcommand, and returns its exit code.
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
-            UserCommand::Create(create) => {
-                RequiredAcls::on_cluster(&[Alter]).run(create.create_user())
-            }
+            UserCommand::Create(create) => RequiredAcls::on_cluster(&[Alter]).run(create.run()),
             UserCommand::List(list) => RequiredAcls::on_cluster(&[Describe]).run(list.run()),
             UserCommand::Password(password) => {
                 RequiredAcls::on_cluster(&[Alter]).run(password.change_password())
@@ -127,36 +135,54 @@ impl UserArgs {
     }
 }
 
-impl UserPasswordArgs {
-    /// Creates the user with credentials for all SCRAM mechanisms. Fails if it exists.
-    async fn create_user(self) -> Result<(), CommandError> {
-        let name = escape_line(&self.name);
-        if is_shared_name(&self.name) {
+impl CreateUserArgs {
+    /// Creates the user with credentials for all SCRAM mechanisms. Fails if it exists, unless
+    /// `--if-not-exists` is given.
+    async fn run(self) -> Result<(), CommandError> {
+        let user = &self.user;
+        let name = escape_line(&user.name);
+        if is_shared_name(&user.name) {
             return Err(CommandError::usage(format!(
                 "'{name}' has a special meaning in ACLs: choose another name"
             )));
         }
 
-        let password = self.read_or_generate()?;
-        let client = self.common.connect().await?;
-        if client.user(&self.name).await?.is_some() {
-            return Err(CommandError {
-                hint: Some(format!("'corelog user password {name}' gives it a new password.")),
-                ..CommandError::refused(format!("user '{name}' exists already"))
-            });
+        let password = user.read_or_generate()?;
+        let client = user.common.connect().await?;
+        if client.user(&user.name).await?.is_some() {
+            return self.report_existing();
         }
 
-        self.store_and_print(&client, &password, &ScramHash::ALL, &format!("Created user {name}"))
+        user.store_and_print(&client, &password, &ScramHash::ALL, &format!("Created user {name}"))
             .await?;
-        if !self.common.is_json() {
+        if !user.common.is_json() {
             print_stderr(&format!(
                 "Grant it permissions with ACLs, such as: corelog acl allow {} --read TOPIC --group GROUP",
-                format_single_name(&self.name)
+                format_single_name(&user.name)
             ));
         }
         Ok(())
     }
 
+    /// Reports that the user exists: as a result with `--if-not-exists`, and otherwise as an error.
+    fn report_existing(&self) -> Result<(), CommandError> {
+        let name = escape_line(&self.user.name);
+        let message = format!("user '{name}' exists already");
+        if !self.if_not_exists {
+            return Err(CommandError {
+                hint: Some(format!("'corelog user password {name}' gives it a new password.")),
+                ..CommandError::refused(message)
+            });
+        }
+
+        if self.user.common.is_json() {
+            return print_json(&json!({ "name": self.user.name, "exists": true }));
+        }
+        print(&format!("{message}\n"))
+    }
+}
+
+impl UserPasswordArgs {
     /// Replaces the password of an existing user, for the mechanisms that it has.
     async fn change_password(self) -> Result<(), CommandError> {
         let password = self.read_or_generate()?;
