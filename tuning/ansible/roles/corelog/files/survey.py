@@ -17,7 +17,8 @@ from pathlib import Path
 PORT_STEP = 1000
 # The ports of a further node would be among those that the kernel gives to clients, from 32,768 on.
 DRIVES_MAX = 23
-
+# The lines of the package's own corelog.toml, without its comments.
+PACKAGE_SETTINGS = {'data = "/var/lib/corelog"', "[broker]"}
 
 
 def main(server: dict) -> None:
@@ -80,18 +81,26 @@ def read_state(node: dict) -> dict:
     process = run("systemctl", "show", "--value", "--property", "MainPID", node["unit"]).strip()
     is_running = process != "0"
     must_join = not identity or not (has_key or is_running)
-    has_new_settings = read_text(node["config"]) != read_text(node["next_config"])
+    settings = read_text(node["config"])
+    has_new_settings = settings != read_text(node["next_config"])
     has_new_program = is_running and os.path.realpath(f"/proc/{process}/exe").endswith(" (deleted)")
 
     return {
         "id": identity.get("node_id"),
         "cluster": identity.get("cluster_id"),
         "has_key": has_key,
+        "has_handwritten_settings": is_handwritten(settings),
         "is_running": is_running,
         "must_join": must_join,
         "must_start": not must_join and not is_running,
         "must_restart": not must_join and is_running and (has_new_settings or has_new_program),
     }
+
+
+def is_handwritten(settings: str) -> bool:
+    """Returns whether a file has settings that come neither from the package nor from this role."""
+    lines = {line for line in settings.splitlines() if line and not line.startswith("#")}
+    return not settings.startswith("# Written by Ansible") and not lines <= PACKAGE_SETTINGS
 
 
 def find_refusal(node: dict, replaced: list[str]) -> str | None:
@@ -104,9 +113,10 @@ def find_refusal(node: dict, replaced: list[str]) -> str | None:
 
     member = json.loads(read_text(f"{data}/member.json") or "{}")
     if node["cluster"]:
-        if member.get("name") != node["name"]:
+        name = stored_name(member)
+        if name != node["name"]:
             return (
-                f"{data} belongs to the node {member.get('name')} of cluster {node['cluster']}, not to {node['name']}. "
+                f"{data} belongs to the node {name} of cluster {node['cluster']}, not to {node['name']}. "
                 "Check the mounts, the order of corelog_drives, and corelog_address"
             )
         if member.get("tls") != "require":
@@ -122,6 +132,13 @@ def find_refusal(node: dict, replaced: list[str]) -> str | None:
     if os.path.exists(f"{node['security_dir']}/node.address") and drive not in replaced:
         return f"{data} is empty, but its node has run before. If the data is lost, add: -e corelog_replaced={drive}"
     return None
+
+
+def stored_name(member: dict) -> str | None:
+    """Returns a node's name from its member.json. A node that began alone has it only in the list of members."""
+    entries = member.get("voters", []) + member.get("learners", [])
+    names = (entry["name"] for entry in entries if entry["incarnation"] == member["incarnation"])
+    return member.get("name") or next(names, None)
 
 
 def propose_cpus(program: str, nodes: list[dict]) -> list[int]:

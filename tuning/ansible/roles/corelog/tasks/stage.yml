@@ -8,6 +8,15 @@
     fail_msg: Write settings with dots, as in log.level, and leave these to the role, {{ corelog_reserved_settings | join(', ') }}.
     quiet: true
 
+- name: Keep the settings that were written by hand for {{ corelog_node.unit }}
+  ansible.builtin.copy:
+    src: "{{ corelog_node.config }}"
+    remote_src: true
+    dest: /etc/corelog/nodes/{{ corelog_node.index }}.before-ansible.toml
+    mode: "0600"
+  diff: false
+  when: corelog_node.has_handwritten_settings
+
 - name: Write the next settings of {{ corelog_node.unit }}
   ansible.builtin.template:
     src: node.toml.j2
