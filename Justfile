@@ -265,8 +265,8 @@ image *ARGUMENTS:
     BUILDAH_FORMAT=docker ${ENGINE:-podman} build --tag localhost/corelog --file tuning/packaging/container/Containerfile \
         --target prebuilt target/packages/image
 
-# It uses systemd in a fresh Debian root. `just package-test containers` runs the image.
-[doc("Install, upgrade and remove each package; needs root")]
+# It uses systemd in a fresh Debian root. `just package-test containers` runs the image, and `deploy` only the Ansible role.
+[doc("Install, upgrade and remove each package, and deploy with Ansible; needs root")]
 [group("packages")]
 package-test WHAT="packages" *ARGUMENTS:
     tests/package/run {{WHAT}} {{ARGUMENTS}}

@@ -9,7 +9,7 @@ import signal
 import subprocess
 from pathlib import Path
 
-from network import RESOLV_CONF, plug_in
+from network import NETWORK, RESOLV_CONF, plug_in
 from shell import run, until
 
 BOOT = """
@@ -36,7 +36,7 @@ exec env -i container=other setpriv --bounding-set -sys_module,-sys_time,-sys_bo
 
 
 class Machine:
-    def __init__(self, scratch, name, number):
+    def __init__(self, scratch, name, number, releases=("first", "second")):
         self.name, self.number, self.root = name, number, scratch / f"machine-{name}"
         self.keeper = self.init = None
         mounted = run("findmnt", "-n", "-t", "cgroup2", "-o", "TARGET").splitlines()[0]
@@ -44,8 +44,10 @@ class Machine:
         self.cgroup = Path(mounted + own) / f"corelog-test-{os.getpid()}-{name}"
         shutil.rmtree(self.root, ignore_errors=True)
         run("cp", "-a", scratch / "debian", self.root)
-        for release in ("first", "second"):
+        for release in releases:
             run("cp", "-al", scratch / release, self.root / "opt")
+        # Only `serve_ssh` opens that port.
+        (self.root / "etc/systemd/system/multi-user.target.wants/ssh.service").unlink()
         for file, text in (
             ("hostname", name),
             ("hosts", "127.0.0.1 localhost"),
@@ -97,8 +99,19 @@ class Machine:
         """A program of the host, in this machine's network."""
         return run("nsenter", "--target", self.init, "--net", *command, **options)
 
-    def unit(self, key):
-        return self.sh(f"systemctl show corelog --value --property {key}")
+    def serve_ssh(self, public_key):
+        """Lets the user `deployer` log in and use sudo. Returns the machine's line for known_hosts."""
+        self.sh("useradd --create-home --password '*' deployer; echo 'deployer ALL=NOPASSWD: ALL' >/etc/sudoers.d/deployer")
+        self.sh("mkdir /home/deployer/.ssh; cat >/home/deployer/.ssh/authorized_keys", input=public_key)
+        self.sh("systemctl enable --now ssh")
+        return f"{NETWORK}.{self.number} {self.sh('cat /etc/ssh/ssh_host_ed25519_key.pub')}"
+
+    def mount_drive(self, drive, point):
+        """A drive is a folder of /drives, and is empty when it is first mounted. No boot mounts it."""
+        self.sh(f"mkdir -p /drives/{drive} {point}; mount --bind /drives/{drive} {point}")
+
+    def unit(self, key, name="corelog"):
+        return self.sh(f"systemctl show {name} --value --property {key}")
 
     def node_process(self):
         """As the host sees it."""
