@@ -47,6 +47,8 @@ def plug_in(process, number):
     run("ip", "link", "add", f"link{next(LINKS)}", "up", "master", "machines", "type", "veth", "peer", "eth0", "netns", process)
     for line in (f"address add {NETWORK}.{number}/24 dev eth0", "link set eth0 up", "link set lo up"):
         run("nsenter", "--target", process, "--net", "ip", *line.split())
+    # After a boot, the machine has the same IP address and a new hardware address.
+    run("ip", "neighbour", "flush", "dev", "machines")
 
 
 def publish(host, port, number, inner):
