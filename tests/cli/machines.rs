@@ -117,8 +117,8 @@ fn a_server_with_most_nodes_warns_when_alone_and_keeps_a_partial_copy_only_on_re
     until_output(&address, &words("cluster health"), warns);
 
     // The move can't end, because it needs the stopped node too.
-    let move_back = format!("cluster partitions move t --force -p 0:{},{}", ids[0], ids[2]);
-    until_success(&address, &words(&move_back));
+    let widen = format!("cluster partitions move t --force -p 0:{},{},{}", ids[0], ids[1], ids[2]);
+    until_success(&address, &words(&widen));
     until_json(&address, &words("topic describe t"), |topics| {
         replicas_of(&topics[0])[0].len() == 3
     });

@@ -102,7 +102,7 @@ class Machine:
     def serve_ssh(self, public_key):
         """Lets the user `deployer` log in and use sudo. Returns the machine's line for known_hosts."""
         self.sh("useradd --create-home --password '*' deployer; echo 'deployer ALL=NOPASSWD: ALL' >/etc/sudoers.d/deployer")
-        self.sh("mkdir /home/deployer/.ssh; cat >/home/deployer/.ssh/authorized_keys", input=public_key)
+        self.sh("mkdir ~deployer/.ssh; cat >~deployer/.ssh/authorized_keys", input=public_key)
         self.sh("systemctl enable --now ssh")
         return f"{NETWORK}.{self.number} {self.sh('cat /etc/ssh/ssh_host_ed25519_key.pub')}"
 
