@@ -94,6 +94,10 @@ pub(super) async fn register_node(broker: &Broker, plan: &NodePlan) -> Result<()
 /// full disk may keep the controller from writing.
 pub(super) fn spawn_machine_report(broker: &Broker, plan: &NodePlan) {
     let (task_broker, name) = (broker.clone(), plan.machine.clone());
+    if broker.image(|image| image.machine_report(broker.node(), name.as_deref())).is_none() {
+        return;
+    }
+
     broker.runtime().spawn(async move {
         while !try_report_machine(&task_broker, name.as_deref()).await {
             task_broker.runtime().sleep(MACHINE_RETRY_DELAY).await;
