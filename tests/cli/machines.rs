@@ -119,9 +119,8 @@ fn a_server_with_most_nodes_warns_when_alone_and_keeps_a_partial_copy_only_on_re
     // The move can't end, because it needs the stopped node too.
     let widen = format!("cluster partitions move t --force -p 0:{},{},{}", ids[0], ids[1], ids[2]);
     until_success(&address, &words(&widen));
-    until_json(&address, &words("topic describe t"), |topics| {
-        replicas_of(&topics[0])[0].len() == 3
-    });
+    let waits = |(_, moves, _): &CommandOutput| moves.contains("which can't be reached");
+    until_output(&address, &words("cluster partitions move-status"), waits);
 
     nodes.iter_mut().take(2).for_each(|node| node.kill());
     let line = format!("log recover {} --lost {},{}", nodes[0].data().display(), ids[1], ids[2]);
