@@ -54,6 +54,14 @@ static ADMIN_APIS: &[ApiSpec] = api_rows! {
         RequiredAcls::on_cluster(Describe) => refusals::describe_log_dirs;
     CreatePartitions 0..=3, MemoryEstimate::Frames(8), handler!(handlers::create_partitions::handle),
         RequiredAcls::on_topic(Alter);
+    CreateDelegationToken 1..=3, MemoryEstimate::Frames(2), handler!(handlers::delegation_tokens::create),
+        RequiredAcls::NOTHING;
+    RenewDelegationToken 1..=2, MemoryEstimate::Frames(1), handler!(handlers::delegation_tokens::renew),
+        RequiredAcls::NOTHING;
+    ExpireDelegationToken 1..=2, MemoryEstimate::Frames(1), handler!(handlers::delegation_tokens::expire),
+        RequiredAcls::NOTHING;
+    DescribeDelegationToken 1..=3, MemoryEstimate::Frames(1), handler!(handlers::delegation_tokens::describe),
+        RequiredAcls::NOTHING;
     DeleteGroups 0..=3, MemoryEstimate::Frames(8), handler!(handlers::delete_groups::handle),
         RequiredAcls::on_group(Delete);
     ElectLeaders 0..=2, MemoryEstimate::Image, caught_up!(handlers::elect_leaders::handle),

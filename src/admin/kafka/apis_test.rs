@@ -5,7 +5,7 @@ use corelog_front::{ApiId, api_name};
 use super::KAFKA_APIS;
 
 /// The key, minimum version and maximum version of each API that ApiVersions must list.
-const ADVERTISED_VERSIONS: [(i16, i16, i16); 72] = [
+const ADVERTISED_VERSIONS: [(i16, i16, i16); 76] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -40,6 +40,10 @@ const ADVERTISED_VERSIONS: [(i16, i16, i16); 72] = [
     (35, 1, 5),
     (36, 0, 2),
     (37, 0, 3),
+    (38, 1, 3),
+    (39, 1, 2),
+    (40, 1, 2),
+    (41, 1, 3),
     (42, 0, 3),
     (43, 0, 2),
     (44, 0, 1),

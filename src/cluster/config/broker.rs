@@ -249,6 +249,9 @@ static DEFINITIONS: &[ConfigDefinition] = &[
         "The session timeout for members of streams groups."),
     informational("inter.broker.listener.name", String, Some("PLAINTEXT"),
         "How brokers reach each other."),
+    informational("inter.broker.protocol.version", String, Some("4.4"),
+        "The release of Apache Kafka whose APIs corelog serves. Consoles choose their features by \
+         it."),
     dynamic("leader.replication.throttled.rate", Long, Some(LONG_MAX_TEXT), Range(0, LONG_MAX),
         "The bytes per second that this broker may send to replicas that are catching up. It \
          applies to all partitions, or to those listed in their topic's \

@@ -28,7 +28,7 @@ pub struct AclAction<'a> {
 
 impl RequiredAcls {
     /// Requires no ACL.
-    pub(crate) const NOTHING: Self = Self {
+    pub const NOTHING: Self = Self {
         topic: None,
         group: None,
         transactional_id: None,

@@ -143,6 +143,11 @@ pub(super) fn effect_of(api: ApiKey) -> RequestEffect {
         | ApiKey::ListTransactions
         | ApiKey::ShareGroupDescribe
         | ApiKey::StreamsGroupDescribe => RequestEffect::None,
+        // These are always refused.
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => RequestEffect::None,
         // A repeated login concerns only its own connection, and later requests may need it. The
         // handlers of the newer heartbeats drop those that don't leave their group.
         ApiKey::OffsetCommit

@@ -43,6 +43,10 @@ macro_rules! with_apis {
             DescribeLogDirs = 35, 1..=5, flexible 2, DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
             SaslAuthenticate = 36, 0..=2, flexible 2, SaslAuthenticateRequest<'a>, SaslAuthenticateResponse<'a>;
             CreatePartitions = 37, 0..=3, flexible 2, CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
+            CreateDelegationToken = 38, 1..=3, flexible 2, CreateDelegationTokenRequest<'a>, CreateDelegationTokenResponse<'a>;
+            RenewDelegationToken = 39, 1..=2, flexible 2, RenewDelegationTokenRequest<'a>, RenewDelegationTokenResponse;
+            ExpireDelegationToken = 40, 1..=2, flexible 2, ExpireDelegationTokenRequest<'a>, ExpireDelegationTokenResponse;
+            DescribeDelegationToken = 41, 1..=3, flexible 2, DescribeDelegationTokenRequest<'a>, DescribeDelegationTokenResponse<'a>;
             DeleteGroups = 42, 0..=3, flexible 2, DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
             ElectLeaders = 43, 0..=2, flexible 2, ElectLeadersRequest<'a>, ElectLeadersResponse<'a>;
             IncrementalAlterConfigs = 44, 0..=1, flexible 1, IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsResponse<'a>;

@@ -14,6 +14,7 @@ pub(super) mod client_quotas;
 pub(super) mod consumer_group_describe;
 pub(super) mod create_partitions;
 pub(super) mod create_topics;
+pub(super) mod delegation_tokens;
 pub(super) mod delete_groups;
 pub(super) mod delete_records;
 pub(super) mod delete_topics;

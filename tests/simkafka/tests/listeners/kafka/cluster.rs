@@ -5,11 +5,12 @@ use corelog_cluster::{FEATURE_LEVEL_MAX, LEVEL_FEATURE, NodeState};
 use corelog_wire::kafka::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ApiVersionsRequest,
     ApiVersionsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumPartition,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ElectLeadersRequest,
-    ElectLeadersResponse, ElectLeadersTopicPartitions, ErrorCode, FeatureUpdateKey,
-    ListConfigResourcesRequest, ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
+    DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeQuorumPartition, DescribeQuorumRequest,
+    DescribeQuorumResponse, DescribeQuorumTopic, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse,
+    ElectLeadersTopicPartitions, ErrorCode, FeatureUpdateKey, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, ReassignablePartition, ReassignableTopic, ScramUser,
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
     UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
@@ -277,6 +278,16 @@ fn unregistering_a_broker_removes_it() {
         assert_eq!(unregister(other.0).await, NONE);
         let state = node.broker(0).image(|image| image.node(other).map(|n| n.state));
         assert!(matches!(state, None | Some(NodeState::Leaving)), "{state:?}");
+    });
+}
+
+/// franz-go guesses the version from these APIs.
+#[test]
+fn delegation_tokens_are_listed_and_refused() {
+    check(|node| async move {
+        let body = node.client(0).await.call(3, &DescribeDelegationTokenRequest::default()).await;
+        let response = DescribeDelegationTokenResponse::decode(3, &body).unwrap();
+        assert_eq!(response.error_code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     });
 }
 

@@ -32,6 +32,8 @@ fn fate(api: ApiKey) -> Fate {
         ShareGroupDescribe | DescribeShareGroupOffsets | StreamsGroupDescribe => Fate::Harmless,
         DescribeProducers | DescribeTransactions | ListTransactions => Fate::Harmless,
         ListPartitionReassignments => Fate::Harmless,
+        CreateDelegationToken | RenewDelegationToken => Fate::Harmless,
+        ExpireDelegationToken | DescribeDelegationToken => Fate::Harmless,
         // A script shows that it creates no topic.
         Metadata => Fate::Harmless,
 

@@ -221,6 +221,10 @@ cases! {
     0.. => [cluster(Describe)], { DescribeQuorumRequest topics: one! { DescribeQuorumTopic topic_name: "__cluster_metadata",
         partitions: one! { DescribeQuorumPartition } } }
     0.. => [cluster(Alter)], { UpdateFeaturesRequest feature_updates: one! { FeatureUpdateKey feature: "corelog.version", max_version_level: 5 } }
+    0.. => [], { CreateDelegationTokenRequest }
+    0.. => [], { RenewDelegationTokenRequest }
+    0.. => [], { ExpireDelegationTokenRequest }
+    0.. => [], { DescribeDelegationTokenRequest }
     0.. => [], { DescribeClusterRequest }
     0.. => [cluster(Describe)], { DescribeClusterRequest corelog_health: true }
     0.. => [cluster(Describe)], { DescribeClusterRequest corelog_status: 1 }
