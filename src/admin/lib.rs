@@ -14,6 +14,6 @@ mod status;
 pub use core_calls::{CoreCallError, CoreCallQueue};
 pub use kafka::KAFKA_APIS;
 pub use status::{
-    ConsumerLag, DecodedField, EncodedField, FieldDecoder, FieldResult, PartitionBreakdown,
-    PartitionLag, StatusService,
+    BatchTimestamps, ConsumerLag, DecodedField, EncodedField, FieldDecoder, FieldResult,
+    PartitionBreakdown, PartitionLag, StatusService,
 };

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use corelog_admin::PartitionBreakdown;
-use corelog_base::{CoreId, NodeId};
+use corelog_admin::{BatchTimestamps, PartitionBreakdown};
+use corelog_base::{CoreId, NodeId, Offset};
+use corelog_broker::PartitionKey;
 use corelog_broker::sample::{ClusterSample, CoreSample};
 use corelog_log::{WorkKind, WorkSample};
 use corelog_metrics::{
@@ -100,6 +101,17 @@ impl MetricsCollector {
     /// Takes the per-partition traffic, sizes and lags of the last interval.
     pub fn take_breakdown(&mut self) -> PartitionBreakdown {
         std::mem::take(&mut self.breakdown)
+    }
+
+    /// Returns the offsets whose timestamps the lags in time need now. The caller reads them, and
+    /// passes the results to [`Self::add_timestamps`].
+    pub fn take_due_timestamp_reads(&mut self, now: Duration) -> Vec<(PartitionKey, Offset)> {
+        self.groups.unmeasured.take_due_reads(now.as_secs_f64())
+    }
+
+    /// Stores timestamps of records, which count from the next interval on.
+    pub fn add_timestamps(&mut self, timestamps: &BatchTimestamps) {
+        self.groups.unmeasured.add_timestamps(timestamps);
     }
 
     /// Computes the metrics from the stored samples, and resets their counters. Returns `None`

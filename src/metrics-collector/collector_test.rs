@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corelog_base::{
-    CoreId, GroupId, NodeId, Offset, PartitionIndex, Principal, RaftMember, TopicId,
+    CoreId, GroupId, NodeId, Offset, PartitionIndex, Principal, RaftMember, TimestampMs, TopicId,
 };
 use corelog_broker::sample::{ClusterSample, GroupPartitionProgress, GroupsSample, ReplicaSample};
 use corelog_broker::{PartitionKey, ReplicaTraffic};
@@ -224,6 +224,35 @@ fn a_group_lags_by_the_age_of_its_first_open_record_and_not_by_a_marker() {
         ("expired", 0, 0, ""),
     ];
     assert_eq!(lags.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn a_record_from_before_the_start_is_as_old_as_its_timestamp_and_is_read_once() {
+    let image = image(1);
+    let mut collector = MetricsCollector::new(NODE, 1);
+    let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let hours_ago = TimestampMs(now_ms - 3 * 3_600_000);
+
+    let mut reads = Vec::new();
+    for second in 1..=60 {
+        // The first 100 records were there at the start.
+        let keeping_up = if second < 5 { 90 } else { 95 + second };
+        let rows = vec![progress("stopped", 0, 7), progress("keeping up", 0, keeping_up.into())];
+        let sample = GroupsSample { pages: vec![rows], ..GroupsSample::default() };
+        collector.add_sample(second * SECOND, CoreId(0), MetricsSample::Groups(sample));
+        let sample = interval(&image, [replica(0, 99 + second)]);
+        let groups = add_sample(&mut collector, second, 0, sample).unwrap().groups;
+
+        let stopped = &groups[0];
+        let expected = if reads.is_empty() { (true, 0) } else { (false, 3) };
+        assert_eq!((stopped.is_age_partial, stopped.lag_seconds / 3_600), expected);
+        assert!(groups[1].lag_seconds < 5);
+
+        let due = collector.take_due_timestamp_reads(second * SECOND);
+        collector.add_timestamps(&due.iter().map(|offset| (*offset, hours_ago)).collect());
+        reads.extend(due);
+    }
+    assert_eq!(reads, [(key(0), Offset(7))]);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use corelog_metrics::{
 };
 
 use super::sampling::IntervalSample;
+use super::unmeasured::{GroupPosition, UnmeasuredRecords};
 
 /// A partition is dropped after this long without a sample of its high watermark, unless a group
 /// has an offset in it.
@@ -26,6 +27,7 @@ pub(super) struct GroupLagTracker {
     partitions: HashMap<PartitionKey, TrackedPartition>,
     /// Selects the groups with the largest lag, which get their own row.
     ranking: Ranking<String>,
+    pub(super) unmeasured: UnmeasuredRecords,
 }
 
 /// One instant on both clocks that the computation of lag needs.
@@ -72,6 +74,8 @@ struct GroupLag {
     records: u64,
     /// The age of the oldest record that the group has not consumed.
     seconds: f64,
+    /// Whether that age is only a lower bound, because the record's arrival was not measured.
+    is_age_partial: bool,
     /// Whether a partition's current end is unknown, so that the lag is only a lower bound.
     is_partial: bool,
     /// How long the members have committed nothing although records were waiting.
@@ -89,6 +93,7 @@ impl GroupLagTracker {
             cores: (0..cores).map(|_| CoreGroups::default()).collect(),
             partitions: HashMap::new(),
             ranking: Ranking::new(NAMED_ROWS_MAX),
+            unmeasured: UnmeasuredRecords::default(),
         }
     }
 
@@ -119,8 +124,8 @@ impl GroupLagTracker {
             tracked.records_end = replica.records_end;
         }
 
-        for core in &mut self.cores {
-            core.update_lags(now, &mut self.partitions);
+        for (index, core) in self.cores.iter_mut().enumerate() {
+            core.update_lags(now, index, &mut self.partitions, &mut self.unmeasured);
         }
         self.partitions.retain(|key, tracked| {
             let is_used =
@@ -173,8 +178,14 @@ impl GroupLagTracker {
 }
 
 impl CoreGroups {
-    /// Computes the lags from the pending sample, if there is one.
-    fn update_lags(&mut self, now: f64, partitions: &mut HashMap<PartitionKey, TrackedPartition>) {
+    /// Computes the lags from the pending sample, if there is one. `core` is this core's index.
+    fn update_lags(
+        &mut self,
+        now: f64,
+        core: usize,
+        partitions: &mut HashMap<PartitionKey, TrackedPartition>,
+        unmeasured: &mut UnmeasuredRecords,
+    ) {
         let Some((time, sample)) = self.pending.take() else {
             return;
         };
@@ -201,8 +212,18 @@ impl CoreGroups {
                 .as_ref()
                 .filter(|partition| partition.arrivals.last_observed() >= time.seconds);
             let end = current.map(|partition| Offset(partition.arrivals.high_watermark()));
-            let lag =
-                tracked.map(|tracked| tracked.group_lag(now, time.wall_ms, reading_since, row));
+            let lag = tracked.map(|tracked| {
+                let mut lag = tracked.group_lag(now, time.wall_ms, reading_since, row);
+                if let Some(offset) = row.offset.filter(|_| lag.is_age_partial) {
+                    // Retention may have deleted the record at the committed offset.
+                    let (key, offset) = (partition_key(row), offset.max(tracked.log_start));
+                    let position = GroupPosition { core, group: &row.group, key, offset };
+                    if let Some(timestamp) = unmeasured.observe(now, position) {
+                        lag.take_age_from(timestamp, time.wall_ms);
+                    }
+                }
+                lag
+            });
 
             if let Some(lag) = &lag {
                 sum.merge(lag);
@@ -219,10 +240,12 @@ impl CoreGroups {
                 lag: ConsumerLag {
                     lag_records: lag.map(|lag| lag.records),
                     lag_seconds: lag.map(|lag| lag.seconds.round() as u64),
+                    is_age_partial: lag.is_some_and(|lag| lag.is_age_partial),
                 },
             });
         }
 
+        unmeasured.finish_sample(core);
         self.partition_lags = by_partition.into();
         let lags = lags.into_iter().map(|(name, lag)| (name.to_owned(), lag));
         self.sampled_at = time.seconds;
@@ -274,6 +297,9 @@ impl TrackedPartition {
             members: row.member_count,
             records,
             seconds,
+            is_age_partial: has_unread
+                && row.offset.is_some()
+                && self.arrivals.is_before_observations(first_unread),
             is_partial: false,
             uncommitted_seconds: since_commit.min(seconds).min(now - reading_since),
             last_commit: row.committed_at,
@@ -284,11 +310,18 @@ impl TrackedPartition {
 }
 
 impl GroupLag {
+    /// Raises a lower bound of the age to that of the record's timestamp.
+    fn take_age_from(&mut self, timestamp: TimestampMs, wall_ms: i64) {
+        self.seconds = self.seconds.max(wall_ms.saturating_sub(timestamp.0) as f64 / 1e3);
+        self.is_age_partial = false;
+    }
+
     /// Combines two lags: records are summed, and times take the maximum.
     fn merge(&mut self, other: &Self) {
         self.members = self.members.max(other.members);
         self.records = self.records.saturating_add(other.records);
         self.seconds = self.seconds.max(other.seconds);
+        self.is_age_partial |= other.is_age_partial;
         self.is_partial |= other.is_partial;
         self.uncommitted_seconds = self.uncommitted_seconds.max(other.uncommitted_seconds);
         self.last_commit = self.last_commit.max(other.last_commit);
@@ -323,6 +356,7 @@ impl GroupLag {
             members: self.members.filter(|_| name != OTHER_ROW_NAME),
             lag_records: self.records,
             lag_seconds: self.seconds.round() as u64,
+            is_age_partial: self.is_age_partial,
             is_lag_partial: self.is_partial,
             uncommitted_seconds: self.uncommitted_seconds as u64,
             last_commit_ms: self.last_commit.map(|time| time.0),

@@ -18,6 +18,7 @@ mod requests;
 mod sampling;
 mod tier;
 mod topics;
+mod unmeasured;
 
 pub use collector::MetricsCollector;
 pub use sampling::{MetricsSample, SampleSender, spawn_samplers};

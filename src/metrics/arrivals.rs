@@ -85,6 +85,11 @@ impl ArrivalTimes {
         Some(now - span.from - fraction * (span.until - span.from))
     }
 
+    /// Returns whether the record at `offset` already existed at the first observation.
+    pub fn is_before_observations(&self, offset: i64) -> bool {
+        offset < self.spans[0].end_offset
+    }
+
     /// Returns the age in seconds of the oldest record that was seen to arrive after `since`.
     pub fn age_since(&self, now: f64, since: f64) -> Option<f64> {
         let first = self.spans[1..].iter().find(|span| span.until > since)?;

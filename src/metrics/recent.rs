@@ -157,9 +157,12 @@ pub struct ConsumerGroupMetrics {
     /// The number of members, or `None` for a share group.
     pub members: Option<u32>,
     pub lag_records: u64,
-    /// The age of the oldest record that the group has not committed. It is at most the time for
-    /// which this node has tracked the partition.
+    /// The age of the oldest record that the group has not committed.
     pub lag_seconds: u64,
+    /// Whether that age is only a lower bound: the record arrived before this node began to
+    /// measure, and its timestamp is unknown.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_age_partial: bool,
     /// Whether the real lag may be larger: a partition's end is unknown, or ACLs hide a topic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_lag_partial: bool,

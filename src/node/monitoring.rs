@@ -129,8 +129,13 @@ impl<'a> CoreMonitor<'a> {
         }
 
         let http_state = self.process.http_state();
-        http_state.status_service().publish_report(report, &metrics.cluster);
-        http_state.status_service().add_breakdown(self.collector.take_breakdown());
+        let status = http_state.status_service();
+        status.publish_report(report, &metrics.cluster);
+        status.add_breakdown(self.collector.take_breakdown());
         http_state.add_interval_stats(metrics);
+
+        self.collector.add_timestamps(&status.take_timestamps());
+        let now = self.started_at.elapsed();
+        status.start_timestamp_reads(|| self.collector.take_due_timestamp_reads(now));
     }
 }

@@ -6,6 +6,7 @@ DIR gets the nodes' data and logs, and screenshots. The nodes listen on 127.0.0.
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -393,7 +394,14 @@ def check_age_outlasts_restarts(browser, nodes, stack):
     until_column(browser, "#lags", "lag in time", "3 hours")
     assert browser.text(".card:last-child .value") == "3 hours"
     browser.open(f"{PAGE}#view=groups&search=late")
-    browser.until("#groups [data-column='lag in time']", "at least ")
+    until_column(browser, "#groups", "lag in time", "3 hours")
+
+    def reported_lags():
+        for host in HOSTS:
+            with urllib.request.urlopen(PAGE.replace(HOSTS[0], host) + "metrics", timeout=WAIT_SECONDS) as response:
+                yield from re.findall(r'^corelog_group_lag_seconds{group="late"} (\S+)', response.read().decode(), re.MULTILINE)
+
+    assert max(map(float, reported_lags())) >= 3 * 3600
 
 
 def main():

@@ -48,6 +48,9 @@ pub struct PartitionLag {
 pub struct ConsumerLag {
     pub lag_records: Option<u64>,
     pub lag_seconds: Option<u64>,
+    /// Whether `lag_seconds` is only a lower bound.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_age_partial: bool,
 }
 
 /// The throughput and size of one partition on one node.
@@ -70,7 +73,8 @@ pub(super) struct BreakdownHistory(VecDeque<PartitionBreakdown>);
 
 impl ConsumerLag {
     /// The lag of a group that is known to have caught up.
-    pub(super) const ZERO: Self = Self { lag_records: Some(0), lag_seconds: Some(0) };
+    pub(super) const ZERO: Self =
+        Self { lag_records: Some(0), lag_seconds: Some(0), is_age_partial: false };
 
     /// Combines two lags into the sum of their records and the maximum of their seconds. A value is
     /// unknown if it is unknown in either.
@@ -80,6 +84,7 @@ impl ConsumerLag {
         Self {
             lag_records: records.map(|(a, b)| a.saturating_add(b)),
             lag_seconds: seconds.map(|(a, b)| a.max(b)),
+            is_age_partial: self.is_age_partial || other.is_age_partial,
         }
     }
 }

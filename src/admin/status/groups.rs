@@ -3,20 +3,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use corelog_base::{NodeId, Offset, PartitionIndex};
-use corelog_broker::PartitionKey;
-use corelog_cluster::MetadataImage;
+use corelog_base::{NodeId, PartitionIndex};
 use corelog_front::ClientIdentity;
 use corelog_metrics::{ConsumerGroupMetrics, StatusResource};
 use serde_json::{Value, json};
 
 use super::breakdown::ConsumerLag;
-use super::collector::{StatusSnapshot, missing_stats_notes, wall_clock_now};
+use super::collector::{StatusSnapshot, missing_stats_notes};
 use super::error::StatusError;
 use super::group_snapshot::{GroupLookupOutcome, GroupSnapshot, GroupType, MemberSnapshot};
 use super::listing::{ListQuery, UNPAGED_ROWS_MAX};
 use super::lookup::{GroupPartitionOffsets, LookupRequest, LookupResponses};
-use super::record_ages::is_age_partial;
 use super::service::StatusService;
 
 /// A partition in which a group has an offset or a member.
@@ -25,8 +22,6 @@ struct ConsumedPartitionRow<'a> {
     topic: &'a str,
     partition: i32,
     offsets: GroupPartitionOffsets,
-    /// Whether the lag in time is only a lower bound.
-    is_age_partial: bool,
     /// The members to which the partition is assigned, as indexes into the group's members.
     member_indexes: BTreeSet<usize>,
 }
@@ -58,13 +53,7 @@ impl StatusService {
                     group.trend_records_per_minute.map(i128::from)
                 }),
             ],
-            |group| {
-                let lag_seconds = Some(group.lag_seconds);
-                let lag = ConsumerLag { lag_records: Some(group.lag_records), lag_seconds };
-                let mut row = json!(group);
-                row["is_age_partial"] = is_age_partial(status, lag).into();
-                row
-            },
+            |group| json!(group),
         )?;
 
         page["gaps"] = missing_stats_notes(status).into();
@@ -101,9 +90,6 @@ impl StatusService {
                 && permissions.may_describe(StatusResource::Topic(row.topic))
         });
 
-        self.correct_ages(&image, &mut rows).await?;
-        let is_age_partial = rows.iter().any(|row| row.is_age_partial);
-
         // The totals cover all visible partitions, so compute them before the filter by member.
         let lag =
             rows.iter().map(|row| row.offsets.lag).reduce(ConsumerLag::combine).unwrap_or_default();
@@ -125,37 +111,12 @@ impl StatusService {
             "coordinator": coordinator.0,
             "lag_records": lag.lag_records,
             "lag_seconds": lag.lag_seconds,
-            "is_age_partial": is_age_partial,
+            "is_age_partial": lag.is_age_partial,
             "member_count": group.members.len(),
             "members": members,
             "partitions": partitions,
             "gaps": Vec::from_iter(gaps),
         }))
-    }
-
-    /// Takes each lag in time that is only a lower bound from the timestamp of the oldest
-    /// uncommitted record. Marks the rows whose record has not been read yet.
-    async fn correct_ages(
-        &self,
-        image: &MetadataImage,
-        rows: &mut [ConsumedPartitionRow<'_>],
-    ) -> Result<(), StatusError> {
-        let snapshot = self.status_snapshot().await?;
-        let partial =
-            rows.iter_mut().filter(|row| is_age_partial(&snapshot.status, row.offsets.lag));
-        let (offsets, partial): (Vec<_>, Vec<_>) =
-            partial.filter_map(|row| Some((row.first_unread(image)?, row))).unzip();
-
-        let timestamps = self.batch_timestamps(&offsets).await;
-        let now = wall_clock_now();
-        for (row, timestamp) in partial.into_iter().zip(timestamps) {
-            // A negative timestamp means that the producer has set none.
-            let timestamp = timestamp.filter(|timestamp| timestamp.0 >= 0);
-            row.is_age_partial = timestamp.is_none();
-            let age = timestamp.and_then(|time| u64::try_from((now.0 - time.0) / 1000).ok());
-            row.offsets.lag.lag_seconds = row.offsets.lag.lag_seconds.max(age);
-        }
-        Ok(())
     }
 }
 
@@ -269,16 +230,6 @@ fn members_json(members: &[MemberSnapshot], rows: &[ConsumedPartitionRow<'_>]) -
 }
 
 impl ConsumedPartitionRow<'_> {
-    /// Returns the partition and the offset of the oldest uncommitted record. Returns `None`
-    /// without a commit, because the members may have started at the end.
-    fn first_unread(&self, image: &MetadataImage) -> Option<(PartitionKey, Offset)> {
-        let topic = image.topic_named(self.topic)?.id;
-        let key = PartitionKey { topic, partition: PartitionIndex(self.partition) };
-        // Retention may have deleted the record at the committed offset.
-        let retained = self.offsets.end?.checked_sub_unsigned(self.offsets.lag.lag_records?)?;
-        Some((key, Offset(self.offsets.committed?.max(retained))))
-    }
-
     /// Returns the row as JSON. Offsets are strings, because JavaScript's numbers can't represent
     /// every 64-bit value.
     fn to_json(&self, members: &[MemberSnapshot]) -> Value {
@@ -292,7 +243,7 @@ impl ConsumedPartitionRow<'_> {
             "end": self.offsets.end.map(|offset| offset.to_string()),
             "lag_records": self.offsets.lag.lag_records,
             "lag_seconds": self.offsets.lag.lag_seconds,
-            "is_age_partial": self.is_age_partial,
+            "is_age_partial": self.offsets.lag.is_age_partial,
         })
     }
 }

@@ -49,8 +49,11 @@ fn request_samples() -> Vec<FrameSample> {
 fn full_response(group: GroupLookupOutcome) -> LookupResult {
     let load =
         PartitionLoad { in_bytes: 1.5, in_records: 2.5, out_bytes: 3.5, size_bytes: Some(4) };
-    let backlog =
-        |records| ConsumerLag { lag_records: Some(records), lag_seconds: Some(records + 1) };
+    let backlog = |records| ConsumerLag {
+        lag_records: Some(records),
+        lag_seconds: Some(records + 1),
+        is_age_partial: false,
+    };
     let offsets = GroupPartitionOffsets { committed: Some(5), end: Some(6), lag: backlog(7) };
 
     Ok(LookupResponse {

@@ -41,5 +41,6 @@ pub use decoding::{DecodedField, EncodedField, FieldDecoder, FieldResult};
 pub(crate) use error::StatusError;
 pub(crate) use field_search::SearchTerm;
 pub(crate) use listing::ListQuery;
+pub use record_ages::BatchTimestamps;
 pub(crate) use records::RecordSearchFilter;
 pub use service::StatusService;

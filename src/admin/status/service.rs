@@ -23,7 +23,7 @@ use super::error::StatusError;
 use super::findings::FindingsCache;
 use super::health::status_with_health;
 use super::permission::ViewerPermissions;
-use super::record_ages::TimestampCache;
+use super::record_ages::TimestampReads;
 use super::scrapes::IncompleteScrapes;
 use crate::core_calls::{CoreCallError, CoreCallQueue};
 
@@ -64,7 +64,7 @@ pub(super) struct StatusServiceState {
     housekeeping_runtime: OnceLock<Handle>,
     collector: StatusCollector,
     findings: FindingsCache,
-    pub(super) timestamps: TimestampCache,
+    pub(super) timestamp_reads: TimestampReads,
     /// The schema registry. Empty while it is off on this node.
     pub(super) field_decoder: OnceLock<Box<dyn FieldDecoder>>,
     /// Carries status requests from the cores to the housekeeping thread.
@@ -103,7 +103,7 @@ impl Default for StatusServiceState {
             housekeeping_runtime: OnceLock::new(),
             collector: StatusCollector::default(),
             findings: FindingsCache::default(),
-            timestamps: TimestampCache::default(),
+            timestamp_reads: TimestampReads::default(),
             field_decoder: OnceLock::new(),
             request_sender,
             request_receiver: Mutex::new(Some(request_receiver)),

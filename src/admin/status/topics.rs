@@ -16,7 +16,6 @@ use super::error::StatusError;
 use super::health::TopicHealth;
 use super::listing::{ListQuery, UNPAGED_ROWS_MAX};
 use super::lookup::LookupRequest;
-use super::record_ages::is_age_partial;
 use super::service::StatusService;
 
 /// A topic with its rates and size, as the status page shows it. `None` means that a value is
@@ -106,7 +105,7 @@ impl StatusService {
                 "id": id,
                 "lag_records": lag.lag_records,
                 "lag_seconds": lag.lag_seconds,
-                "is_age_partial": is_age_partial(&snapshot.status, *lag),
+                "is_age_partial": lag.is_age_partial,
             })
         });
 

@@ -256,7 +256,11 @@ fn group_row(group: &ConsumerGroupMetrics) -> Vec<String> {
         format_name(&group.id),
         or_dash(group.members.map(|members| members.to_string())),
         format_count(group.lag_records),
-        format_seconds(group.lag_seconds),
+        format!(
+            "{}{}",
+            if group.is_age_partial { ">" } else { "" },
+            format_seconds(group.lag_seconds)
+        ),
         or_dash(group.trend_records_per_minute.map(format_trend)),
     ]
 }

@@ -193,6 +193,7 @@ fn merge_groups(metrics: &[&RecentMetrics]) -> Vec<ConsumerGroupMetrics> {
                 sum.topic_lags = [sum.take_topic_lags(), group.clone().take_topic_lags()].concat();
                 sum.lag_records += group.lag_records;
                 sum.is_lag_partial |= group.is_lag_partial;
+                sum.is_age_partial |= group.is_age_partial;
                 sum.lag_seconds = sum.lag_seconds.max(group.lag_seconds);
                 let trends = sum.trend_records_per_minute.zip(group.trend_records_per_minute);
                 sum.trend_records_per_minute = trends.map(|(a, b)| a + b);
