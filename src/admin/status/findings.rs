@@ -28,6 +28,8 @@ const AGE_MAX: Duration = Duration::from_secs(20);
 const WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// How long elections may take after a node has stopped or started.
 const ELECTION_MS_MAX: i64 = 10_000;
+/// How long findings are left out for elections, however often nodes stop and start.
+const WITHHELD_MAX: Duration = Duration::from_secs(60);
 /// The kinds of findings that every election causes for a moment. Their remedies can lose records.
 const ELECTION_KINDS: [&str; 3] = ["no_controller", "metadata_behind", "no_election"];
 /// The kind of finding that also lasts until a restarted node has loaded its metadata.
@@ -39,6 +41,8 @@ pub(super) struct FindingsRound {
     pub(super) findings: Vec<FindingSummary>,
     /// Whether findings were left out, because elections are expected to end them.
     pub(super) awaits_elections: bool,
+    /// Since when every round has had findings that elections may explain.
+    elections_since: Option<Instant>,
     ended_at: Instant,
     reachability: Vec<Reachability>,
 }
@@ -83,7 +87,8 @@ impl FindingsCache {
             let check =
                 core_calls.call(ROUND_TIMEOUT, async |broker| broker.cluster_health().await);
             if let Ok(verdict) = check.await {
-                self.latest.send_replace(Some(FindingsRound::new(verdict)));
+                let round = FindingsRound::new(verdict, self.latest.borrow().as_ref());
+                self.latest.send_replace(Some(round));
             }
 
             sleep(PAUSE_MIN).await;
@@ -94,7 +99,7 @@ impl FindingsCache {
 }
 
 impl FindingsRound {
-    fn new(verdict: HealthVerdict) -> Self {
+    fn new(verdict: HealthVerdict, previous: Option<&Self>) -> Self {
         let HealthVerdict { partitions: health, mut findings } = verdict;
         let now = wall_clock_now();
         let is_recent = |since: TimestampMs| (0..ELECTION_MS_MAX).contains(&(now.0 - since.0));
@@ -102,14 +107,22 @@ impl FindingsRound {
         let has_changed = changed.clone().next().is_some();
         let has_started = changed.any(|node| node.is_reachable);
 
-        let count = findings.len();
-        findings.retain(|finding| match finding.kind.as_str() {
-            QUORUM_LOST => !has_started,
-            kind => !(has_changed && ELECTION_KINDS.contains(&kind)),
-        });
+        let is_expected = |finding: &FindingSummary| match finding.kind.as_str() {
+            QUORUM_LOST => has_started,
+            kind => has_changed && ELECTION_KINDS.contains(&kind),
+        };
+        let previous = previous.filter(|round| round.ended_at.elapsed() < AGE_MAX);
+        let since = previous.and_then(|round| round.elections_since).unwrap_or_else(Instant::now);
+        let elections_since = findings.iter().any(is_expected).then_some(since);
+
+        let awaits_elections = elections_since.is_some_and(|since| since.elapsed() < WITHHELD_MAX);
+        if awaits_elections {
+            findings.retain(|finding| !is_expected(finding));
+        }
 
         Self {
-            awaits_elections: findings.len() < count,
+            awaits_elections,
+            elections_since,
             findings,
             ended_at: Instant::now(),
             reachability: reachability(&health),

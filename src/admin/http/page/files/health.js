@@ -22,12 +22,12 @@ export function partitionNames(pairs, total = pairs.length) {
   return [named, total > named.length && `${named.length > 0 ? " " : ""}and ${count(total - named.length)} more`];
 }
 
-/** Returns the notes about all unhealthy partitions, or about those of `topic`. */
-export function partitionNotes(status, topic) {
+/** Returns the notes about all unhealthy partitions, or about those of `topic`. The status lists only some, so `totals` has their numbers. */
+export function partitionNotes(status, topic, totals) {
   const rows = (status.unhealthy_partitions ?? []).filter((row) => topic === undefined || row.topic === topic);
   const names = (some, total) => partitionNames(some.map((row) => [row.topic, row.partition]), total);
   const stateNote = (state, some, reported, advice) => {
-    const total = topic === undefined ? reported : some.length;
+    const total = topic === undefined ? reported : Math.max(reported ?? 0, some.length);
     return total > 0 && note(true, `${counted(total, "partition")} ${total === 1 ? "is" : "are"} ${state}${some.length > 0 ? ":" : "."}`,
       some.length > 0 && [names(some, total), ". "], advice, healthLink("Details"));
   };
@@ -43,9 +43,9 @@ export function partitionNotes(status, topic) {
     return some.length > 0 && note(true, `Node ${id} ${isLost ? "has lost its state of" : "is out of sync in"}`, names(some), ".");
   }));
   return [
-    stateNote("offline", offline, status.offline,
+    stateNote("offline", offline, totals?.offline,
       [start(offline), "If replicas are gone for good, run ", el("code", "corelog cluster recover"), ". "]),
-    stateNote("under-replicated", served.filter((row) => row.topic !== METADATA), status.under_replicated, start(served)),
+    stateNote("under-replicated", served.filter((row) => row.topic !== METADATA), totals?.under_replicated, start(served)),
     ...lagging,
     growing.length > 0 && note(true, "Under-replicated until new replicas have caught up:", names(growing), "."),
   ].filter(Boolean);

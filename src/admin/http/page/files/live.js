@@ -6,11 +6,15 @@ const TYPING_PAUSE_MS = 150;
 
 export const place = () => Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
 
+/** Says when the figures on the page were received. */
+export const origin = (at) => `What you see is from ${new Date(at).toLocaleTimeString()}.`;
+
 /** Gives the answers of a route to `show`. `load` asks now; `refresh` never disturbs the viewer. `failure` says what went wrong. */
 export function source(path, parameters, show) {
   const failure = el("div.failure");
   let awaited = null;
-  let askedAt;
+  let askedAt, shownAt;
+  const waiting = () => redraw(failure, note(false, "Waiting:", `the node has yet to report the ${path}. `, shownAt && origin(shownAt)));
   const run = async (maySkip) => {
     askedAt = Date.now();
     const own = (awaited = ask(path, parameters()).then((answer) => ({ answer }), (error) => ({ error })));
@@ -18,12 +22,16 @@ export function source(path, parameters, show) {
     // The viewer has asked for something else meanwhile.
     if (awaited !== own) return;
     awaited = null;
-    redraw(failure, error && note(true, `No ${path}:`, `${error.message}.`));
-    if (answer && !(maySkip && isViewerBusy())) show(answer);
+    redraw(failure, error && note(true, `No ${path}:`, `${error.message}. `, shownAt && origin(shownAt)));
+    if (!answer || (maySkip && isViewerBusy())) return;
+    shownAt = Date.now();
+    show(answer);
   };
   const refresh = () => {
+    // The figures are old after the page was hidden or paused.
+    const isLate = awaited === null ? failure.textContent === "" && Date.now() - shownAt > FRESH_MAX_MS : Date.now() - askedAt > FRESH_MAX_MS / 2;
+    if (isLate) waiting();
     if (awaited === null) run(true);
-    else if (Date.now() - askedAt > FRESH_MAX_MS / 2) redraw(failure, note(false, "Waiting:", `the node is slow to report the ${path}.`));
   };
   return { failure, load: () => run(false), refresh };
 }

@@ -4,7 +4,7 @@ import { clusterView, healthView } from "./cluster.js";
 import { groupView } from "./group.js";
 import { healthLink } from "./health.js";
 import { isList, listView } from "./lists.js";
-import { place } from "./live.js";
+import { origin, place } from "./live.js";
 import { FRESH_MAX_MS, ask, button, count, counted, el, focusOn, isViewerBusy, note, redraw } from "./parts.js";
 import { topicView } from "./topic.js";
 
@@ -62,8 +62,6 @@ function showUnknown() {
   document.title = "corelog: not known";
 }
 
-const origin = ({ at }) => `What you see is from ${new Date(at).toLocaleTimeString()}.`;
-
 /** Updates a view that had to wait for the viewer, and marks figures that are no longer fresh. */
 function checkAge() {
   if (shown !== latest && !isViewerBusy()) showLatest();
@@ -73,8 +71,8 @@ function checkAge() {
   if (isOld(latest)) showUnknown();
 
   const warning = el("div", !hasFailed && isOld(shown) && (isOld(latest)
-    ? note(false, "Waiting", "for this node. ", origin(shown))
-    : note(false, "Paused", "while text is selected. ", origin(shown), " ", button("Resume", () => getSelection().empty()))));
+    ? note(false, "Waiting", "for this node. ", origin(shown.at))
+    : note(false, "Paused", "while text is selected. ", origin(shown.at), " ", button("Resume", () => getSelection().empty()))));
   // A screen reader repeats a note that is drawn again.
   if (warning.textContent !== byId("age").textContent) byId("age").replaceChildren(warning);
 }
@@ -86,7 +84,7 @@ async function look() {
     byId("silence").replaceChildren();
   } catch (error) {
     hasFailed = true;
-    byId("silence").replaceChildren(note(true, "No status:", `${error.message}. `, shown && origin(shown)));
+    byId("silence").replaceChildren(note(true, "No status:", `${error.message}. `, shown && origin(shown.at)));
   }
   if (hasFailed) showUnknown();
   else showHeader(latest.status);

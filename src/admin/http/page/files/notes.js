@@ -46,13 +46,13 @@ function findingNote({ is_problem: isProblem, node, partitions: [first, ...other
 }
 
 /** Returns the notes about the cluster, or about `topic`. Red notes stand above amber ones. */
-export function notes(status, topic) {
+export function notes(status, topic, topicHealth) {
   const findings = status.findings.filter((finding) => topic === undefined || finding.partitions?.some(([name]) => name === topic));
   // A finding has the remedy, so it replaces a hint that reports the same.
   const repeats = (hint, { kind, partition }) => (hint.kind === "tier_bucket_failing"
     ? [hint.kind, "tier_records_unreadable"].includes(kind)
     : hint.kind === kind && hint.topic === (partition?.[0] ?? null));
   const hints = hintNotes(status, (hint) => (topic === undefined || hint.topic === topic) && !findings.some((one) => repeats(hint, one)));
-  const all = [...hints, ...partitionNotes(status, topic), ...findings.map(findingNote)];
+  const all = [...hints, ...partitionNotes(status, topic, topic === undefined ? status : topicHealth), ...findings.map(findingNote)];
   return withProperties(el("div", all.sort((a, b) => b.matches(".grave") - a.matches(".grave"))), { id: "notes" });
 }

@@ -12,7 +12,9 @@ import { allSettings, changedSettings } from "./settings.js";
 
 export function topicView(topic) {
   const [hints, summary, rows, settings, records] = [el("div"), el("div"), el("div"), el("div"), recordsPart(topic)];
+  let health;
   const about = source("topic", () => ({ topic }), (answer) => {
+    health = answer.topic.health;
     redraw(summary, gapNotes(answer), cards(answer.topic), el("div.pair", groups(answer), changedSettings(answer)));
     redraw(settings, allSettings(answer));
   });
@@ -26,7 +28,7 @@ export function topicView(topic) {
   const update = (status) => {
     const mirror = status.mirrors?.find((one) => one.topic === topic);
     const tiered = status.tiered_topics?.find((one) => one.topic === topic);
-    redraw(hints, notes(status, topic),
+    redraw(hints, notes(status, topic, health),
       mirror && section("mirror", "Mirror", null, table(MIRROR_COLUMNS, [mirror])),
       tiered && section("tiered", "Tiered storage", null, table(TIER_COLUMNS, [tiered])));
     about.refresh();
