@@ -15,7 +15,7 @@ use crate::contradiction::ContradictionGuard;
 use crate::durability::DurableProgress;
 use crate::election::ElectionState;
 use crate::lost_state::LocalRecovery;
-use crate::members::GroupMembers;
+use crate::members::{CampaignOrder, GroupMembers};
 use crate::message::PeerMessage;
 use crate::observation::ElectionReason;
 use crate::piggyback::{MemberFlags, MemberPiggyback, Piggyback};
@@ -50,7 +50,8 @@ pub(crate) struct LeadershipView {
 struct ElectionTimeout {
     /// The leadership for which the timeout was drawn.
     drawn_for: LeadershipView,
-    ticks: usize,
+    /// A random number below [`ELECTION_TICKS`].
+    jitter: usize,
 }
 
 impl ElectionTimeout {
@@ -61,8 +62,19 @@ impl ElectionTimeout {
             leader_id: raft::INVALID_ID,
             role: StateRole::Follower,
         },
-        ticks: ELECTION_TICKS,
+        jitter: 0,
     };
+
+    /// Returns the timeout in ticks. In a group with an avoided member, that member's is 16 to 19,
+    /// and the others' are 10 to 13. So it campaigns last, and no timeout is longer than usual.
+    fn ticks(&self, order: CampaignOrder) -> usize {
+        let narrowed = self.jitter * 4 / ELECTION_TICKS;
+        match order {
+            CampaignOrder::Random => ELECTION_TICKS + self.jitter,
+            CampaignOrder::Early => ELECTION_TICKS + narrowed,
+            CampaignOrder::Late => 2 * ELECTION_TICKS - 1 - narrowed,
+        }
+    }
 }
 
 /// The local replica of one Raft group: the raft-rs state machine, and our extensions to it.
@@ -230,8 +242,7 @@ impl GroupEngine {
         if current != previous {
             self.schedule.needs_reclassifying = true;
             let jitter = random.below(ELECTION_TICKS as u64) as usize;
-            self.election_timeout =
-                ElectionTimeout { drawn_for: current, ticks: ELECTION_TICKS + jitter };
+            self.election_timeout = ElectionTimeout { drawn_for: current, jitter };
 
             let has_known_leader =
                 current.leader_id != raft::INVALID_ID || previous.role == StateRole::Leader;
@@ -251,7 +262,7 @@ impl GroupEngine {
         }
 
         // raft-rs draws timeouts from its own generator. Override its draw, so that a seed replays.
-        let ticks = self.election_timeout.ticks;
+        let ticks = self.election_timeout.ticks(self.members.campaign_order());
         self.raw_node.raft.set_randomized_election_timeout(ticks);
 
         self.unquiesce_if_busy(now, out);

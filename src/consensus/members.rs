@@ -23,6 +23,17 @@ pub(crate) struct PeerTimeout {
     pub(crate) quiescence_grace: Duration,
 }
 
+/// When a replica's election timeout expires, beside those of its group's other voters.
+#[derive(Clone, Copy)]
+pub(crate) enum CampaignOrder {
+    /// No voter is avoided as leader, or all are.
+    Random,
+    /// Before the avoided voters.
+    Early,
+    /// After the voters that are not avoided.
+    Late,
+}
+
 /// One member of a group, with the state that a leader tracks for it beside the progress in
 /// raft-rs.
 pub(crate) struct PeerState {
@@ -207,6 +218,24 @@ impl GroupMembers {
         let preferred =
             self.peers.iter().enumerate().filter(move |entry| rank(*entry) < local_rank);
         preferred.map(|(_, peer)| peer)
+    }
+
+    /// Returns when the local replica campaigns after an election timeout, beside the others.
+    pub(crate) fn campaign_order(&self) -> CampaignOrder {
+        if self.avoided_leaders.is_empty() {
+            return CampaignOrder::Random;
+        }
+
+        let voters = self.peers.iter().filter(|peer| peer.is_voter);
+        let mut avoided = voters.clone().filter(|peer| self.is_avoided(peer));
+        let avoided_count = avoided.clone().count();
+        if avoided_count == 0 || avoided_count == voters.count() {
+            CampaignOrder::Random
+        } else if avoided.any(|peer| peer.member.id == self.local_id) {
+            CampaignOrder::Late
+        } else {
+            CampaignOrder::Early
+        }
     }
 
     fn is_avoided(&self, peer: &PeerState) -> bool {

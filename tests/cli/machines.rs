@@ -86,6 +86,10 @@ fn maintenance_takes_the_leaderships_off_a_node_and_gives_them_back() {
     };
     status_is(true, 1);
 
+    let (code, report, error) = run(&address, &words("cluster partitions elect t"), "");
+    assert!(code != 0 && (report + &error).contains("is in maintenance"), "{error}");
+    status_is(true, 1);
+
     let remedy = format!("corelog cluster maintenance disable {id}");
     until_output(&address, &words("cluster health"), |(code, report, _)| {
         *code == 0 && report.contains(&remedy)

@@ -246,7 +246,7 @@ fn info_to_json(
 ///
 /// The controller in `info` is only a fallback: each broker names itself there, because it forwards
 /// changes to the leader.
-pub(super) async fn find_active_controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
+async fn find_active_controller(client: &Client, info: &ClusterInfo) -> Option<NodeId> {
     match timeout(LEADERS_WAIT, client.controller_quorum()).await {
         Ok(Ok(Some(quorum))) => quorum.leader,
         // With ZooKeeper there is no quorum, and brokers name the real controller.

@@ -8,9 +8,8 @@ use corelog_base::NodeId;
 use corelog_client::AclOperation::{AlterConfigs, Describe, DescribeConfigs};
 use corelog_client::{Client, ConfigChange, ConfigResource, TopicFilter};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::command::find_active_controller;
 use crate::connection::flags::CommonArgs;
 use crate::connection::required_acls::RequiredAcls;
 use crate::output::error::CommandError;
@@ -23,12 +22,14 @@ use crate::values::quantity::parse_duration;
 const MAINTENANCE_ENABLE: &str = "corelog.maintenance.enable";
 /// The pause between two looks at the leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long one look waits for the controller quorum, which doesn't answer during an election.
+const QUORUM_WAIT: Duration = Duration::from_secs(2);
 
 /// Take the leaderships and coordinators off nodes, and give them back. No data moves.
 ///
-/// A node in maintenance keeps its replicas and its votes, also across restarts. It leads a
-/// partition only while no other replica is in sync. Whether it may stop is a question of its own:
-/// see 'corelog cluster may-stop'.
+/// A node in maintenance keeps its replicas and its votes, also across restarts. It campaigns
+/// last, and hands a leadership over once another replica is in sync. Whether it may stop is a
+/// question of its own: see 'corelog cluster may-stop'.
 #[derive(Subcommand)]
 pub(super) enum MaintenanceCommand {
     /// Put nodes into maintenance, and wait until the others lead. Exits with 1 if that takes too
@@ -178,20 +179,24 @@ impl RemainingLeaderships {
     ) -> Result<Self, CommandError> {
         let mut remaining = Self::default();
         let mut add = |name: String, leader: Option<NodeId>, replicas: &[NodeId]| {
-            if !leader.is_some_and(|leader| named.contains(&leader)) {
+            // A named node may still win an election that is under way.
+            let candidates = if leader.is_some() { leader.as_slice() } else { replicas };
+            if !candidates.iter().any(|node| named.contains(node)) {
                 return;
             }
             let stays = replicas.iter().all(|node| in_maintenance.contains(node));
             if stays { &mut remaining.staying } else { &mut remaining.movable }.push(name);
         };
 
-        let (info, _) = client.describe_health().await?;
-        let controller = find_active_controller(client, &info).await;
+        let controller = match timeout(QUORUM_WAIT, client.controller_quorum()).await {
+            Ok(Ok(Some(quorum))) => quorum.leader,
+            _ => None,
+        };
         add("the controller quorum".to_owned(), controller, &client.metadata_voters().await?);
 
         for (name, topic) in &client.metadata(TopicFilter::All).await?.topics {
             for (index, partition) in &topic.partitions {
-                add(format!("{name}-{index}"), partition.leader, &partition.replicas);
+                add(format!("{name}:{index}"), partition.leader, &partition.replicas);
             }
         }
         Ok(remaining)

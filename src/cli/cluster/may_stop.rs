@@ -63,7 +63,7 @@ enum StopImpact {
 impl MayStopArgs {
     /// Prints the verdict with its reasons, and fails if the node must not be stopped.
     pub(super) async fn run(self) -> Result<(), CommandError> {
-        let nodes = Vec::from_iter(self.ids.iter().copied().map(NodeId));
+        let nodes = Vec::from_iter(BTreeSet::from_iter(self.ids.iter().copied().map(NodeId)));
         let client = self.common.connect().await?;
         let obstacles = match client.stop_obstacles(&nodes).await? {
             Some(obstacles) => obstacles,
@@ -84,7 +84,7 @@ impl MayStopArgs {
         if self.common.is_json() {
             print_json(&json!({
                 "node": self.ids[0],
-            "nodes": self.ids,
+                "nodes": self.ids,
                 "may_stop": reasons.is_empty(),
                 "reasons": reasons,
                 "pauses": pauses,

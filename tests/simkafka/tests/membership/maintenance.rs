@@ -88,6 +88,27 @@ fn it_votes_at_once_but_campaigns_last() {
 }
 
 #[test]
+fn it_campaigns_last_when_a_busy_leader_hangs() {
+    let world = World::new();
+    let ([survivor, serviced, frozen], _) = world.cluster();
+    survivor.create("orders", PARTITION_COUNT, 3);
+    survivor.is_healthy();
+    set_maintenance(&survivor, serviced.id(), true);
+    world.sim.run_for(10 * SECOND);
+    assert!(leaders(&survivor, "orders").contains(&Some(frozen.id())));
+
+    // A group that is not quiesced elects after a timeout.
+    (0..PARTITION_COUNT).for_each(|index| survivor.produce("orders", index, 1));
+    world.sim.run_for(SECOND / 10);
+    frozen.host.pause(10 * SECOND);
+    for _ in 0..40 {
+        world.sim.run_for(SECOND / 10);
+        assert!(!leaders(&survivor, "orders").contains(&Some(serviced.id())));
+    }
+    assert_eq!(leaders(&survivor, "orders"), [Some(survivor.id()); PARTITION_COUNT as usize]);
+}
+
+#[test]
 fn it_leads_while_only_it_has_the_records() {
     let world = World::new();
     let ([lagging, serviced, killed], join) = world.cluster();
