@@ -9,10 +9,12 @@
 
 use corelog_base::{GroupId, NodeId, Random, crc32c};
 
+use crate::config::Configs;
 use crate::disk_space::{DiskFill, DiskProjection};
 use crate::load::{ReplicaCounts, core_index};
 use crate::placement_rank::PlacementRank;
 use crate::record::PartitionRegistration;
+use crate::tiering_settings::numeric_value;
 use crate::{Error, ErrorKind, MetadataImage, ObservedState};
 
 /// The Raft group id and the nodes that were chosen for a new partition.
@@ -36,6 +38,8 @@ pub(crate) struct PartitionPlacer<'a> {
     topic_hash: u32,
     /// The index of the next partition to place.
     next_partition: u64,
+    /// The topic's `min.insync.replicas`.
+    min_in_sync: usize,
 }
 
 /// A node that may get replicas, with its load including the partitions placed so far.
@@ -101,10 +105,12 @@ impl<'a> PartitionPlacer<'a> {
             next_group: image.next_group().0,
             topic_hash: crc32c(name.as_bytes()),
             next_partition: existing.len() as u64,
+            min_in_sync: 1,
         }
     }
 
     /// Chooses nodes and cores for `new_count` partitions, which bring the topic to `total`.
+    /// `configs` are the topic's.
     ///
     /// Nodes are ranked by [`PlacementRank`]. So a node that is draining, full or unreachable gets
     /// replicas only if there are too few others. A node that is leaving or cordoned gets none.
@@ -119,7 +125,11 @@ impl<'a> PartitionPlacer<'a> {
         total: u32,
         new_count: u32,
         replication: usize,
+        configs: &Configs,
     ) -> Result<Vec<PartitionPlacement>, Error> {
+        let min_in_sync = numeric_value("min.insync.replicas", configs, &self.image.layers());
+        self.min_in_sync = usize::try_from(min_in_sync).unwrap_or(1);
+
         let is_uncordoned = |node: &NodeId| !self.image.is_cordoned(*node);
         let (eligible, cordoned): (Vec<NodeId>, Vec<NodeId>) =
             self.image.placement_candidates().partition(is_uncordoned);
@@ -282,7 +292,7 @@ impl<'a> PartitionPlacer<'a> {
             let best = others.clone().min_by_key(rank).expect("as many nodes as replicas");
 
             // A machine that is only away is better than a second replica on another one, as long
-            // as the partition has a quorum without it.
+            // as the partition takes writes without it.
             let best_rank = self.rank(best, &other_replicas);
             let is_better_later = |index: &usize| {
                 let later = self.rank(*index, &other_replicas).once_reachable();
@@ -302,7 +312,9 @@ impl<'a> PartitionPlacer<'a> {
     fn may_await(&self, index: usize, chosen: &[NodeId], replication: usize) -> bool {
         let away_count =
             1 + chosen.iter().filter(|node| !self.observed.is_reachable(**node)).count();
-        2 * away_count < replication && !self.observed.lost.contains(&self.candidates[index].node)
+        2 * away_count < replication
+            && away_count + self.min_in_sync <= replication
+            && !self.observed.lost.contains(&self.candidates[index].node)
     }
 
     /// Adds a partition to the load of the `chosen` candidates, of which the first leads, and

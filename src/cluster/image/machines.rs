@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use corelog_base::NodeId;
 
 use super::MetadataImage;
-use crate::policy::PolicyRequest;
+use crate::policy::{PolicyChange, PolicyRequest, SecurityEntry};
+use crate::record::MetadataRecord;
 
 /// The prefix of the entry with the name of a node's machine. The node's id follows it.
 const KEY_PREFIX: &str = "node.machine/";
@@ -51,11 +52,25 @@ impl MetadataImage {
 
     /// Returns the request with which `node` reports its machine, unless this image has that.
     pub fn machine_report(&self, node: NodeId, name: Option<&str>) -> Option<PolicyRequest> {
-        let key = format!("{KEY_PREFIX}{}", node.0);
+        let key = machine_key(node);
         let (stored, wanted) = (self.security_entries().get(&key), name.map(str::as_bytes));
         (stored != wanted).then(|| {
             PolicyRequest::set_entry(&key, stored.map(<[u8]>::to_vec), wanted.map(<[u8]>::to_vec))
         })
+    }
+
+    /// Plans the records that delete the machines of removed nodes.
+    pub(crate) fn plan_machine_removals(&self) -> Vec<MetadataRecord> {
+        // A new node reports its machine before it registers.
+        let members = || self.voters().iter().chain(self.learners());
+        let is_removed =
+            |node: &&NodeId| self.node(**node).is_none() && members().all(|m| m.node != **node);
+
+        let removal = |node: &NodeId| {
+            let entry = SecurityEntry { key: machine_key(*node), value: None };
+            MetadataRecord::Policy(PolicyChange::Entry(entry))
+        };
+        self.machines.keys().filter(is_removed).map(removal).collect()
     }
 
     /// Derives the machines from the security entries, after these have changed.
@@ -67,6 +82,11 @@ impl MetadataImage {
         self.machines =
             BTreeMap::from_iter(self.security_entries().with_prefix(KEY_PREFIX).filter_map(parse));
     }
+}
+
+/// Returns the key of the security entry with a node's machine.
+fn machine_key(node: NodeId) -> String {
+    format!("{KEY_PREFIX}{}", node.0)
 }
 
 /// Returns whether a key of the security entries holds a node's machine.

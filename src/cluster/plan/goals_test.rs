@@ -258,6 +258,31 @@ fn a_new_partition_waits_for_a_machine_that_is_away_but_not_for_a_lost_one() {
 }
 
 #[test]
+fn a_new_partition_that_needs_all_replicas_waits_for_no_machine() {
+    let mut world = ModelCluster::new(&[""; 6]);
+    world.set_machines(&TWO_DRIVES_EACH);
+    world.observed.unreachable.extend([NodeId(4), NodeId(5)]);
+
+    let configs = vec![("min.insync.replicas".to_owned(), Some("3".to_owned()))];
+    let spec = crate::TopicSpec { replication: 3, configs, ..crate::testing::spec("strict", 30) };
+    world.create(&spec).unwrap();
+    let mut replicas = world.partitions().flat_map(|partition| partition.replica_nodes());
+    assert!(replicas.all(|node| world.observed.is_reachable(node)));
+}
+
+#[test]
+fn the_machine_of_a_removed_node_is_deleted() {
+    let mut world = ModelCluster::new(&[""; 6]);
+    world.set_machines(&TWO_DRIVES_EACH);
+    world.set_state(NodeId(5), NodeState::Leaving).unwrap();
+    world.run_until_idle();
+
+    assert!(world.image.node(NodeId(5)).is_none());
+    let has_machine = |node| world.image.machine_report(NodeId(node), None).is_some();
+    assert_eq!([4, 5].map(has_machine), [true, false]);
+}
+
+#[test]
 fn no_only_replica_moves_to_a_node_in_maintenance() {
     let mut world = ModelCluster::new(&[""; 4]);
     let enable = [crate::testing::set(crate::config::MAINTENANCE_ENABLE, "true")];

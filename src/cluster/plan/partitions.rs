@@ -59,7 +59,12 @@ pub fn plan_add_partitions(
 
     let mut placer = PartitionPlacer::new(image, observed, name, topic.partitions());
     let placed = if request.assignments.is_empty() {
-        placer.place_partitions(total, total - current, topic.replication_factor())?
+        placer.place_partitions(
+            total,
+            total - current,
+            topic.replication_factor(),
+            topic.configs(),
+        )?
     } else {
         let given = request.assignments.len();
         if u32::try_from(given).ok() != Some(total - current) {

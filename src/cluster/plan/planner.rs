@@ -43,7 +43,7 @@ const GOAL_STEPS: [fn(&mut PlannedLayout<'_>); 8] = [
 ];
 
 /// Runs one round of the background planner, and returns its records: changes of the metadata's
-/// members, replica moves and ACL enforcement.
+/// members, replica moves, ACL enforcement, and the machines of removed nodes.
 ///
 /// Returns none if there is nothing to do until the cluster changes.
 pub fn plan_maintenance(image: &MetadataImage, observed: &ObservedState) -> Vec<MetadataRecord> {
@@ -54,6 +54,7 @@ pub fn plan_maintenance(image: &MetadataImage, observed: &ObservedState) -> Vec<
     let mut records = membership::plan_metadata_members(image, observed);
     records.extend(plan_moves(image, observed));
     records.extend(image.plan_acl_scope());
+    records.extend(image.plan_machine_removals());
     records
 }
 

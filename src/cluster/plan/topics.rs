@@ -285,11 +285,13 @@ fn place_automatically(
         return Err(Error::new(ErrorKind::InvalidReplicationFactor, message));
     }
 
-    PartitionPlacer::new(image, observed, &spec.name, &[]).place_partitions(
-        count,
-        count,
-        replication,
-    )
+    // The caller refuses an invalid config afterwards, because Kafka reports it last.
+    let parsed =
+        spec.configs.iter().flat_map(|(name, value)| parse_topic_config(name, value.as_deref()));
+    let configs = parsed.map(|(definition, value)| (definition.name.to_owned(), value)).collect();
+
+    let placer = PartitionPlacer::new(image, observed, &spec.name, &[]);
+    placer.place_partitions(count, count, replication, &configs)
 }
 
 /// Validates a new topic's explicit assignments, and chooses a core for each partition.
