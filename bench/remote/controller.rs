@@ -22,6 +22,8 @@ const SETUP_STEP_TIME_MAX: Duration = Duration::from_secs(120);
 /// The silence after which a running generator counts as lost. It reports every second, except
 /// while it waits for a consumer's last response.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
+/// The same after the user has interrupted the run.
+const INTERRUPTED_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How often a generator is asked for its time. The quickest answer counts.
 const TIME_SAMPLES: usize = 8;
 /// The time from the order to start until the start, besides the slowest round trip.
@@ -158,8 +160,10 @@ impl RemoteGenerators {
                 self.stop_all();
             }
 
+            let silence_max =
+                if self.stop.is_requested() { INTERRUPTED_SILENCE_MAX } else { SILENCE_MAX };
             let generator = &mut self.generators[index];
-            match generator.receive_interval(waiting_since + SILENCE_MAX) {
+            match generator.receive_interval(waiting_since + silence_max) {
                 Ok(None) => {}
                 Ok(stats) => return stats,
                 Err(error) => {

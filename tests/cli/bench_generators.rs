@@ -39,12 +39,31 @@ fn one_report_has_each_request_of_each_generator_once() {
     assert!(["0", "1", "2", "3", "4"].iter().all(|partition| stored.contains(partition)));
 }
 
+/// Returns a generator's command that first writes its process id to `pid_file`.
+fn recording_its_id(pid_file: &str) -> String {
+    format!("sh -c 'echo $$ > {pid_file}; exec \"$0\" \"$@\"' {CORELOG}")
+}
+
+#[test]
+fn a_generator_that_stands_still_makes_the_run_invalid() {
+    let broker = Broker::start();
+    let dir = scratch_dir();
+    let pid_file = dir.path().join("pid").display().to_string();
+
+    let freeze = format!("--during=id=$(cat {pid_file}); kill -STOP $id; sleep 4; kill -CONT $id");
+    let flags = ["--duration=8s", "--driver=kafka", "--at=1s", &freeze];
+    let (_, error, result) = run_with(&broker, &[CORELOG, &recording_its_id(&pid_file)], &flags);
+
+    assert_eq!(result.expect(&error)["valid"], false);
+    assert!(error.contains("generator 2: it was late: no report for"), "{error}");
+}
+
 #[test]
 fn a_lost_generator_ends_the_run_and_makes_it_invalid() {
     let broker = Broker::start();
     let dir = scratch_dir();
     let pid_file = dir.path().join("pid").display().to_string();
-    let recorded = format!("sh -c 'echo $$ > {pid_file}; exec \"$0\" \"$@\"' {CORELOG}");
+    let recorded = recording_its_id(&pid_file);
 
     let kill = format!("--during=kill -9 $(cat {pid_file})");
     let flags = ["--duration=10m", "--driver=kafka", "--at=1s", &kill];
