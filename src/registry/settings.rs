@@ -251,7 +251,8 @@ impl Registry {
             let enters_import =
                 change.starts_import() && effective_value(state, change.kind, scope) != IMPORT;
             if enters_import && !is_forced && has_versions(state, scope) {
-                let message = "IMPORT needs a scope without schemas, or ?force=true";
+                let message =
+                    "IMPORT needs a scope without schemas, or ?force=true (in a command: --force)";
                 return Err(RefusalCode::NotPermitted.because(message));
             }
             change.decide(state, scope)

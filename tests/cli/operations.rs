@@ -264,6 +264,7 @@ fn a_dry_trim_of_a_compacted_topic_is_refused_like_a_real_one() {
     let cli = Operator(&broker.address);
     cli.check("topic create t -p 1 -c cleanup.policy=compact", 0, "");
     cli.check("topic trim t -o end", 1, "POLICY_VIOLATION");
+    cli.check("topic trim t -o end", 1, "cleanup.policy lacks 'delete'");
     cli.check("topic trim t -o end --dry", 1, "cleanup.policy=compact");
 
     cli.check("topic alter t -s cleanup.policy=compact,delete", 0, "");

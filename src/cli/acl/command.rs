@@ -405,3 +405,16 @@ fn acl_to_json(acl: &Acl) -> Value {
         "host": acl.host,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::parse_principal;
+
+    #[test]
+    fn a_principal_of_another_type_is_refused() {
+        assert!(parse_principal("Group:eng").is_err_and(|error| error.contains("only to users")));
+        for (text, expected) in [("ann", "User:ann"), ("User:Group:eng", "User:Group:eng")] {
+            assert_eq!(parse_principal(text).as_deref(), Ok(expected));
+        }
+    }
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 use corelog_base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use corelog_wire::kafka::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    ErrorCode, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
 
 use crate::error::{check_code, missing_partition_error};
@@ -189,7 +189,11 @@ impl LeaderCall for DeleteRecordsCall {
             for result in topic.partitions.iter() {
                 let index = PartitionIndex(result.partition_index);
                 let partition = TopicPartition::new(topic.name, index);
-                let checked = check_code(result.error_code, None, || format!("trim {partition}"));
+                // The response has no field for a message.
+                let reason = (result.error_code == ErrorCode::POLICY_VIOLATION).then_some(
+                    "the topic's cleanup.policy lacks 'delete', or a schema registry owns the topic",
+                );
+                let checked = check_code(result.error_code, reason, || format!("trim {partition}"));
                 let log_start = Offset(result.low_watermark);
                 outcomes.push((partition, checked.map(|()| DeletedRecords { log_start })));
             }
