@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ansible_runs import SECRET, Inventory
 from machine import Machine
-from network import open_network
+from network import NETWORK, open_network
 from shell import has, passed, run, same, until
 
 NUMBERS = {"a": 11, "b": 12, "c": 13, "d": 14, "e": 15, "f": 16}
@@ -127,7 +127,7 @@ def deploys(inventory, a, b, c):
     passed("a second run changes nothing")
 
 
-def upgrades(inventory, load, a):
+def upgrades(inventory, load, a, c):
     before, inventory.release = starts(inventory), "first"
     with load:
         inventory.play()
@@ -137,6 +137,15 @@ def upgrades(inventory, load, a):
         assert feature_level(a) > 9
     same(inventory.play(playbook="finalize.yml"), 0)
     passed("an upgrade from 0.6 restarts one node after the other, and is finalized by a step of its own")
+
+    inventory.release = "older"
+    inventory.play(refusal="corelog_downgrade=true")
+    inventory.release, inventory.kinds[c] = "first", "deb"
+    inventory.play(refusal="another kind of package")
+    inventory.kinds[c] = "tar"
+    same({machine.sh("corelog --version") for machine in inventory.servers}, {a.sh("corelog --version")})
+    assert "0.6." not in a.sh("corelog --version")
+    passed("an older package is refused, and so is one of another kind")
 
 
 def grows(inventory, load, a, d):
@@ -154,6 +163,22 @@ def grows(inventory, load, a, d):
     same(restarted(inventory, before), [])
     has(a.sh("corelog cluster health"), "healthy: 6 nodes")
     passed("a new server joins, and no other restarts")
+
+
+def benchmarks(inventory, a, b, c):
+    for name in ("key", "known_hosts"):
+        run("install", "-m", "600", inventory.folder / name, a.root / "root" / name)
+    ssh = "ssh -i /root/key -o UserKnownHostsFile=/root/known_hosts"
+    generators = " ".join(f"--generator '{ssh} deployer@{NETWORK}.{machine.number} sudo corelog'" for machine in (b, c))
+    # A busy host makes a generator late, and the exit code 1.
+    output = a.sh(f"corelog bench run {BOOTSTRAP} --topic speed --partitions 6 --rate 100 --duration 4s --out /root/speed {generators}", code=None)
+
+    assert (a.root / "root/speed/result.json").exists(), output
+    result = json.loads((a.root / "root/speed/result.json").read_text())
+    same([generator["requests_scheduled"] for generator in result["generators"]], [200, 200])
+    same(result["end_to_end_latency_us"]["samples"], 400)
+    a.sh("corelog topic delete speed")
+    passed("two generators, over SSH and with TLS, give one report")
 
 
 def changes_a_setting(inventory, load, a, b):
@@ -194,6 +219,19 @@ def loses_a_drive(inventory, load, a, c):
     same(node_id(c, "/mnt/two"), lost)
     same(restarted(inventory, before), ["c/corelog@1"])
     passed("a lost drive stops only its node, which rejoins on a new drive once that is confirmed")
+
+
+def loses_a_server(inventory, load, d):
+    lost = [node_id(d, point) for point in inventory.drives[d]]
+    with load:
+        d.sh("systemctl kill --signal KILL 'corelog*.service'; systemctl stop corelog corelog@1; umount /mnt/one /mnt/two")
+        d.sh("dpkg --purge corelog; rm -rf /drives /etc/corelog /etc/systemd/system/corelog* /var/lib/corelog* /var/cache/corelog")
+        d.mount_drive("first", "/mnt/one")
+        d.mount_drive("second", "/mnt/two")
+        same(inventory.play(refusal="corelog_replaced=d:/mnt/one,d:/mnt/two"), 0)
+        inventory.play("-e", "corelog_replaced=d:/mnt/one,d:/mnt/two")
+    same([node_id(d, point) for point in inventory.drives[d]], lost)
+    passed("a server with two drives that was installed again rejoins once that is confirmed")
 
 
 def gives_up_a_drive(inventory, a, d):
@@ -288,10 +326,12 @@ def main(scratch):
         deploys(inventory, a, b, c)
 
         load = Load(a)
-        upgrades(inventory, load, a)
+        upgrades(inventory, load, a, c)
         grows(inventory, load, a, d)
+        benchmarks(inventory, a, b, c)
         changes_a_setting(inventory, load, a, b)
         loses_a_drive(inventory, load, a, c)
+        loses_a_server(inventory, load, d)
         gives_up_a_drive(inventory, a, d)
         recovers_from_a_stop(inventory, load)
 

@@ -13,16 +13,11 @@
   become: true
   gather_facts: false
   any_errors_fatal: true
-  serial: 1
   tasks:
     - name: Join each empty node
-      ansible.builtin.include_role:
+      ansible.builtin.import_role:
         name: corelog
         tasks_from: join
-      loop: "{{ corelog_server.nodes | selectattr('must_join') }}"
-      loop_control:
-        loop_var: corelog_node
-        label: "{{ corelog_node.unit }}"
 
 - name: Restart one server after the other
   hosts: corelog

@@ -6,5 +6,6 @@ corelog_cores: ""
 corelog_tune: true
 corelog_tune_skip: []
 corelog_accept_pause: false
+corelog_downgrade: false
 corelog_replaced: ""
 corelog_wait_seconds: 600

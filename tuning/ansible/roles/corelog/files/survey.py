@@ -28,7 +28,7 @@ def main(server: dict) -> None:
     for node in nodes:
         node.update(read_state(node))
 
-    refusals = [refusal for node in nodes if (refusal := find_refusal(node, server["replaced"]))]
+    refusals = [refusal for node in nodes if (refusal := find_refusal(node))]
     mounts = [os.path.realpath(node["mount"]) for node in nodes]
     if not nodes or len(drives) > DRIVES_MAX or len(set(mounts)) < len(mounts):
         refusals.append(f"corelog_drives must name 1 to {DRIVES_MAX} different mount points")
@@ -62,6 +62,7 @@ def plan_node(server: dict, index: int, drive: dict) -> dict:
         "join_file": f"/run/corelog-join-{index}.env",
         "security_dir": f"/var/lib/corelog-{index}/security" if index else "/etc/corelog",
         "mount": drive["mount"],
+        "drive": f"{server['host']}:{drive['mount']}",
         "data": drive.get("data") or os.path.join(drive["mount"], "corelog"),
         "cpus": parse_cpus(str(drive.get("cores", ""))),
         "memory_percent": 100 // len(server["drives"]),
@@ -76,6 +77,7 @@ def plan_node(server: dict, index: int, drive: dict) -> dict:
 def read_state(node: dict) -> dict:
     """Returns what the node's directories and its process show."""
     identity = json.loads(read_text(f"{node['data']}/node.json") or "{}")
+    member = json.loads(read_text(f"{node['data']}/member.json") or "{}")
     has_key = os.path.exists(f"{node['security_dir']}/authority.key")
 
     process = run("systemctl", "show", "--value", "--property", "MainPID", node["unit"]).strip()
@@ -88,6 +90,11 @@ def read_state(node: dict) -> dict:
     return {
         "id": identity.get("node_id"),
         "cluster": identity.get("cluster_id"),
+        # An interrupted join has left only member.json, and may go on.
+        "is_empty": not identity and not member,
+        "stored_name": stored_name(member) if member else None,
+        "member_names": [entry["name"] for entry in member_entries(member)],
+        "tls": member.get("tls"),
         "has_key": has_key,
         "has_handwritten_settings": is_handwritten(settings),
         "is_running": is_running,
@@ -103,7 +110,7 @@ def is_handwritten(settings: str) -> bool:
     return not settings.startswith("# Written by Ansible") and not lines <= PACKAGE_SETTINGS
 
 
-def find_refusal(node: dict, replaced: list[str]) -> str | None:
+def find_refusal(node: dict) -> str | None:
     """Returns the reason why the node must not run on its drive, if there is one."""
     mount, data = node["mount"], node["data"]
     if subprocess.run(["mountpoint", "-q", mount], check=False).returncode:
@@ -111,33 +118,26 @@ def find_refusal(node: dict, replaced: list[str]) -> str | None:
     if Path(mount).resolve() not in Path(data, "node.json").resolve().parents:
         return f"{data} is not on {mount}"
 
-    member = json.loads(read_text(f"{data}/member.json") or "{}")
-    if node["cluster"]:
-        name = stored_name(member)
-        if name != node["name"]:
-            return (
-                f"{data} belongs to the node {name} of cluster {node['cluster']}, not to {node['name']}. "
-                "Check the mounts, the order of corelog_drives, and corelog_address"
-            )
-        if member.get("tls") != "require":
-            return f"{data} belongs to a cluster without security. Turn that on first: see docs/security.md"
-        return None
-
-    # An interrupted join has left member.json, and may go on.
-    if member:
-        return None
-    if node["is_running"]:
+    if node["stored_name"] not in (None, node["name"]):
+        return (
+            f"{data} belongs to the node {node['stored_name']}, not to {node['name']}. "
+            "Check the mounts, the order of corelog_drives, and corelog_address"
+        )
+    if node["cluster"] and node["tls"] != "require":
+        return f"{data} belongs to a cluster without security. Turn that on first: see docs/security.md"
+    if node["is_empty"] and node["is_running"]:
         return f"{node['unit']} runs, but has no data in {data}. Correct corelog_drives, or stop that unit"
-    drive = f"{node['host']}:{mount}"
-    if os.path.exists(f"{node['security_dir']}/node.address") and drive not in replaced:
-        return f"{data} is empty, but its node has run before. If the data is lost, add: -e corelog_replaced={drive}"
     return None
+
+
+def member_entries(member: dict) -> list[dict]:
+    """Returns the cluster's members as a member.json lists them."""
+    return member.get("voters", []) + member.get("learners", [])
 
 
 def stored_name(member: dict) -> str | None:
     """Returns a node's name from its member.json. A node that began alone has it only in the list of members."""
-    entries = member.get("voters", []) + member.get("learners", [])
-    names = (entry["name"] for entry in entries if entry["incarnation"] == member["incarnation"])
+    names = (entry["name"] for entry in member_entries(member) if entry["incarnation"] == member["incarnation"])
     return member.get("name") or next(names, None)
 
 

@@ -3,6 +3,6 @@
     argv:
       - "{{ corelog_server.program }}"
       - ready
-      - --http={{ corelog_node_settings['http.listen'] | default(corelog_node.http_listen) }}
+      - --http={{ corelog_node_http }}
       - --wait={{ corelog_wait_seconds }}
   changed_when: false

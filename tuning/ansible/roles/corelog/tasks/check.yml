@@ -32,7 +32,7 @@
     that: corelog_clusters | flatten | unique | length <= 1
     fail_msg: >-
       A directory belongs to another cluster. The servers have these: {{ dict(groups.corelog | zip(corelog_clusters)) }}.
-      See node.json in each data directory, and /etc/corelog/cluster-id.
+      See node.json in each data directory, and /etc/corelog/cluster-id. After `corelog log recover`, see docs/deploy.md.
     quiet: true
 
 - name: Check that an existing cluster has a node with its data and its keys
@@ -43,3 +43,17 @@
       See docs/recover.md. To begin a new cluster, remove the earlier installation as docs/install.md describes.
     quiet: true
   when: corelog_server.clusters | length > 0
+
+# The other nodes are asked, because a server that was installed again has no trace of its own.
+- name: Check that no member starts on an empty drive without a confirmation
+  vars:
+    corelog_emptied: >-
+      {{ corelog_server.nodes | selectattr('is_empty')
+      | selectattr('name', 'in', corelog_members | map(attribute='member_names') | flatten)
+      | map(attribute='drive') | reject('in', corelog_replaced.split(',')) }}
+  ansible.builtin.assert:
+    that: corelog_emptied | length == 0
+    fail_msg: >-
+      The node of {{ corelog_emptied | join(' and ') }} is a member of the cluster, but its directory is empty.
+      If the data is lost, add: -e corelog_replaced={{ corelog_emptied | join(',') }}
+    quiet: true

@@ -14,7 +14,9 @@
 
 - name: Install the package, with the unit masked
   ansible.builtin.script:
-    cmd: install /var/cache/corelog/package{{ corelog_package | splitext | last }} {{ corelog_copy.checksum }}
+    cmd: >-
+      install /var/cache/corelog/package{{ corelog_package | splitext | last }}
+      {{ corelog_copy.checksum }} {{ corelog_downgrade | bool }}
   register: corelog_install
   changed_when: "'installed the package' in corelog_install.stdout"
 

@@ -1,63 +1,33 @@
-# Lets a node without data or keys join. The first node of a new cluster forms it.
-- name: Stop an earlier attempt of {{ corelog_node.unit }}
-  ansible.builtin.systemd_service:
-    name: "{{ corelog_node.unit }}"
-    state: stopped
-  when: corelog_node.is_running
-
-- name: Create the directories of {{ corelog_node.unit }}
-  ansible.builtin.file:
-    path: "{{ item }}"
-    state: directory
-    owner: corelog
-    group: corelog
-    mode: "0700"
-  # The package has made the security directory of the first node.
-  loop: "{{ [corelog_node.data] + ([corelog_node.security_dir | dirname, corelog_node.security_dir] if corelog_node.index else []) }}"
-
-- name: Create the cluster's authority
-  ansible.builtin.command:
-    argv: ["{{ corelog_server.program }}", security, init, --dir, "{{ corelog_node.security_dir }}"]
-  changed_when: true
-  # Version 0.6 lacks --if-not-exists.
-  when: corelog_node == corelog_sponsor and not corelog_node.has_key
-
-- name: Join with a token that no file keeps
+# Lets the nodes without data or keys join, on all servers at once.
+- name: Join with tokens that no file keeps
   block:
-    - name: Issue a token for {{ corelog_node.unit }}
-      ansible.builtin.command:
-        argv:
-          - "{{ hostvars[corelog_sponsor.host].corelog_server.program }}"
-          - security
-          - token
-          - --dir={{ corelog_sponsor.security_dir }}
-          - --uses=1
-      delegate_to: "{{ corelog_sponsor.host }}"
-      register: corelog_token
-      changed_when: true
-      no_log: true
-      when: corelog_node != corelog_sponsor and not corelog_node.has_key
+    - name: Start the node that forms a new cluster
+      ansible.builtin.include_tasks: enrol.yml
+      loop: "{{ corelog_joining | select('eq', corelog_sponsor) }}"
+      loop_control: &each_node
+        loop_var: corelog_node
+        label: "{{ corelog_node.unit }}"
 
-    # Only this start gets `join`, which takes five names. So a new server changes no other server's settings.
-    - name: Name the members for {{ corelog_node.unit }}
-      vars:
-        corelog_contacts: "{{ [corelog_node, corelog_sponsor] + corelog_members }}"
-      ansible.builtin.copy:
-        content: |
-          CORELOG_JOIN={{ (corelog_contacts | map(attribute='name') | unique)[:5] | join(',') }}
-          CORELOG_SECURITY__TOKEN={{ corelog_token.stdout | default('') }}
-        dest: "{{ corelog_node.join_file }}"
-        mode: "0600"
-      diff: false
-      no_log: true
+    - name: Wait for that node
+      ansible.builtin.include_tasks: await.yml
+      loop: "{{ corelog_joining | select('eq', corelog_sponsor) }}"
+      loop_control: *each_node
 
-    - name: Start the node
-      ansible.builtin.import_tasks: start.yml
+    # All before any is awaited, because the replacement of a node waits for all other members.
+    - name: Start the other empty nodes
+      ansible.builtin.include_tasks: enrol.yml
+      loop: "{{ corelog_joining | reject('eq', corelog_sponsor) }}"
+      loop_control: *each_node
 
-    - name: Wait for the node
-      ansible.builtin.import_tasks: await.yml
+    - name: Wait for these nodes
+      ansible.builtin.include_tasks: await.yml
+      loop: "{{ corelog_joining | reject('eq', corelog_sponsor) }}"
+      loop_control: *each_node
   always:
-    - name: Remove the token of {{ corelog_node.unit }}
+    # Also those that an interrupted run has left, because such a file lets a node start on an empty drive.
+    - name: Remove the tokens
       ansible.builtin.file:
         path: "{{ corelog_node.join_file }}"
         state: absent
+      loop: "{{ corelog_server.nodes }}"
+      loop_control: *each_node

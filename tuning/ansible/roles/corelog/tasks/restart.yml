@@ -1,5 +1,13 @@
 # One node at a time, also on a server with several: version 0.6 judges only one, and may have put two replicas of a
 # partition on one server.
+- name: Find out whether clients are served by {{ corelog_node.unit }}
+  ansible.builtin.command:
+    argv: ["{{ corelog_server.program }}", ready, "--http={{ corelog_node_http }}"]
+  register: corelog_serving
+  changed_when: false
+  failed_when: false
+  when: corelog_accept_pause | bool
+
 - name: Wait until the cluster can do without {{ corelog_node.unit }}
   ansible.builtin.command:
     cmd: >-
@@ -9,7 +17,7 @@
     CORELOG_SECURITY__DIR: "{{ corelog_node.security_dir }}"
   register: corelog_verdict
   # The command names that flag if waiting doesn't help.
-  until: corelog_verdict.rc == 0 or '--accept-pause' in corelog_verdict.stdout
+  until: corelog_may_stop or '--accept-pause' in corelog_verdict.stdout
   retries: "{{ corelog_poll_count }}"
   delay: "{{ corelog_poll_seconds }}"
   changed_when: false
@@ -17,7 +25,7 @@
 
 - name: End the run at a node that may not stop
   ansible.builtin.assert:
-    that: corelog_verdict.rc == 0
+    that: corelog_may_stop
     fail_msg: >-
       Node {{ corelog_node.id }} may not stop, so it and the nodes after it were not restarted:
       {{ corelog_verdict.stdout | replace('--accept-pause', '-e corelog_accept_pause=true') }} {{ corelog_verdict.stderr }}

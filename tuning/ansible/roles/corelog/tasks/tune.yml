@@ -23,3 +23,17 @@
     name: corelog-tune.service
     state: "{{ 'restarted' if corelog_tuning is changed else 'started' }}"
   changed_when: corelog_tuning is changed
+
+- name: Read the result of the tuning, which names what the kernel has refused # noqa: no-handler
+  ansible.builtin.shell:
+    cmd: |
+      id=$(systemctl show --value --property InvocationID corelog-tune.service)
+      [ -z "$id" ] || journalctl --output cat "_SYSTEMD_INVOCATION_ID=$id"
+  register: corelog_tuned
+  changed_when: false
+  when: corelog_tuning is changed
+
+- name: Show the result of the tuning
+  ansible.builtin.debug:
+    msg: "{{ corelog_tuned.stdout }}"
+  when: corelog_tuned.stdout | default('') | length > 0
