@@ -65,13 +65,16 @@ impl ElectionTimeout {
         jitter: 0,
     };
 
-    /// Returns the timeout in ticks. In a group with an avoided member, that member's is 16 to 19,
-    /// and the others' are 10 to 13. So it campaigns last, and no timeout is longer than usual.
+    /// Returns the timeout in ticks. In a group with an avoided member, that member's is 17 to 19,
+    /// and the others' are 11 to 13. So it campaigns last, and no timeout is longer than usual.
+    ///
+    /// After only 10 ticks, a voter whose ticks come a little later would still hold the old
+    /// leader's lease. It would ignore the request, and the retry would come after its own timeout.
     fn ticks(&self, order: CampaignOrder) -> usize {
-        let narrowed = self.jitter * 4 / ELECTION_TICKS;
+        let narrowed = self.jitter * 3 / ELECTION_TICKS;
         match order {
             CampaignOrder::Random => ELECTION_TICKS + self.jitter,
-            CampaignOrder::Early => ELECTION_TICKS + narrowed,
+            CampaignOrder::Early => ELECTION_TICKS + 1 + narrowed,
             CampaignOrder::Late => 2 * ELECTION_TICKS - 1 - narrowed,
         }
     }

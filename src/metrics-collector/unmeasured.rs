@@ -14,6 +14,8 @@ use corelog_broker::PartitionKey;
 /// The seconds until the first read, and between two reads, for one group in one partition. A group
 /// that keeps up has passed the unmeasured records by then, and causes no read.
 const READ_PAUSE_SECONDS: f64 = 10.0;
+/// The bound on that pause, which doubles with each read that has no result.
+const READ_PAUSE_SECONDS_MAX: f64 = 3_600.0;
 /// The most reads that start in one interval. Each takes up to 256 KiB, or one larger batch.
 const READS_MAX: usize = 16;
 
@@ -27,8 +29,10 @@ struct UnmeasuredRecord {
     core: usize,
     /// Whether the record is in that core's latest sample.
     is_current: bool,
-    /// When the last read started, or when the group was first seen here, in seconds.
-    requested_at: f64,
+    /// The earliest time of the next read, in seconds.
+    due_at: f64,
+    /// The seconds from the next read to the one after it, unless it has a result.
+    pause: f64,
     requested_offset: Option<Offset>,
     /// The result of the last read. Until the next one, it also stands for later offsets.
     timestamp: Option<(Offset, TimestampMs)>,
@@ -50,7 +54,8 @@ impl UnmeasuredRecords {
             offset,
             core,
             is_current: true,
-            requested_at: now,
+            due_at: now + READ_PAUSE_SECONDS,
+            pause: READ_PAUSE_SECONDS,
             requested_offset: None,
             timestamp: None,
         });
@@ -69,14 +74,16 @@ impl UnmeasuredRecords {
     /// first. A group that stands still needs only one read.
     pub(super) fn take_due_reads(&mut self, now: f64) -> Vec<(PartitionKey, Offset)> {
         let mut due = Vec::from_iter(self.0.iter_mut().filter(|(_, record)| {
-            now - record.requested_at >= READ_PAUSE_SECONDS
+            now >= record.due_at
                 && record.timestamp.is_none_or(|(offset, _)| offset != record.offset)
         }));
-        due.sort_unstable_by(|a, b| a.1.requested_at.total_cmp(&b.1.requested_at));
+        due.sort_unstable_by(|a, b| a.1.due_at.total_cmp(&b.1.due_at));
 
         let mut offsets = Vec::new();
         for ((_, key), record) in due.into_iter().take(READS_MAX) {
-            (record.requested_at, record.requested_offset) = (now, Some(record.offset));
+            record.requested_offset = Some(record.offset);
+            record.due_at = now + record.pause;
+            record.pause = READ_PAUSE_SECONDS_MAX.min(2.0 * record.pause);
             offsets.push((*key, record.offset));
         }
         offsets
@@ -89,6 +96,7 @@ impl UnmeasuredRecords {
                 && let Some(time) = timestamps.get(&(*key, offset))
             {
                 record.timestamp = Some((offset, *time));
+                record.pause = READ_PAUSE_SECONDS;
             }
         }
     }

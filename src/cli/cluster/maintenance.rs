@@ -22,6 +22,8 @@ use crate::values::quantity::parse_duration;
 const MAINTENANCE_ENABLE: &str = "corelog.maintenance.enable";
 /// The pause between two looks at the leaders.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The name of the controller quorum among the leaderships.
+const QUORUM_NAME: &str = "the controller quorum";
 /// How long one look waits for the controller quorum, which doesn't answer during an election.
 const QUORUM_WAIT: Duration = Duration::from_secs(2);
 
@@ -188,16 +190,20 @@ impl RemainingLeaderships {
             if stays { &mut remaining.staying } else { &mut remaining.movable }.push(name);
         };
 
-        let controller = match timeout(QUORUM_WAIT, client.controller_quorum()).await {
-            Ok(Ok(Some(quorum))) => quorum.leader,
-            _ => None,
-        };
-        add("the controller quorum".to_owned(), controller, &client.metadata_voters().await?);
+        let quorum = timeout(QUORUM_WAIT, client.controller_quorum()).await;
+        let quorum = quorum.ok().and_then(Result::ok).flatten();
+        if let Some(quorum) = &quorum {
+            add(QUORUM_NAME.to_owned(), quorum.leader, &quorum.voters);
+        }
 
         for (name, topic) in &client.metadata(TopicFilter::All).await?.topics {
             for (index, partition) in &topic.partitions {
                 add(format!("{name}:{index}"), partition.leader, &partition.replicas);
             }
+        }
+
+        if quorum.is_none() {
+            remaining.movable.push(QUORUM_NAME.to_owned());
         }
         Ok(remaining)
     }

@@ -19,7 +19,8 @@ const ALLOWED_LAG_SECONDS_MIN: u64 = 30;
 const ALLOWED_LAG_SECONDS_MAX: u64 = 600;
 /// The allowed lag of a group with members, until two commits have shown how long it pauses.
 const INITIAL_ALLOWED_LAG_SECONDS: u64 = 300;
-/// The lag above which a group without members counts as unused, and gets no hint.
+/// The lag, and the time since the last commit, above which a group without members counts as
+/// unused, and gets no hint. The lag alone may come from a timestamp that a producer has chosen.
 const ABANDONED_LAG_SECONDS: u64 = 86_400;
 /// The smallest constant lag that causes a hint. A smaller lag may consist of transaction markers,
 /// which no consumer commits.
@@ -45,6 +46,7 @@ struct LagHistory {
     uncommitted_seconds: u64,
     /// The second in which the last commit was observed.
     last_commit_second: Option<u64>,
+    is_abandoned: bool,
     /// The lag in records after the last commit, or when the group was first observed.
     lag_after_commit: u64,
     /// The longest recent pause between two commits in seconds, and the second in which it ended.
@@ -53,14 +55,20 @@ struct LagHistory {
 
 impl LagHistories {
     /// Records each group's lag, fills in its trend, and drops the history of all other groups.
-    /// Call it every second.
-    pub(crate) fn observe(&mut self, second: u64, groups: &mut [ConsumerGroupMetrics]) {
+    /// Call it every second. `wall_ms` is the time since 1970.
+    pub(crate) fn observe(
+        &mut self,
+        second: u64,
+        wall_ms: i64,
+        groups: &mut [ConsumerGroupMetrics],
+    ) {
         let mut previous = std::mem::take(&mut self.0);
         for group in groups {
             let existing = previous.remove_entry(&group.id);
             let (id, mut history) =
                 existing.unwrap_or_else(|| (group.id.clone(), LagHistory::new(group)));
             history.observe(second, group);
+            history.is_abandoned = is_abandoned(group, wall_ms);
             group.trend_records_per_minute = history.trend_records_per_minute();
             self.0.insert(id, history);
         }
@@ -74,12 +82,11 @@ impl LagHistories {
 
     /// Returns whether the group should get a hint: it has reached its allowed lag, and has stopped
     /// committing or is not catching up. Abandoned groups are exempt.
-    pub(super) fn is_lagging(&self, group: &ConsumerGroupMetrics) -> bool {
+    pub(crate) fn is_lagging(&self, group: &ConsumerGroupMetrics) -> bool {
         let Some(history) = self.0.get(&group.id) else {
             return false;
         };
 
-        let is_abandoned = group.members == Some(0) && group.lag_seconds > ABANDONED_LAG_SECONDS;
         // A group without members may have left its backlog on purpose.
         let tolerated_records = match group.members {
             Some(0) => history.lag_after_commit,
@@ -96,8 +103,16 @@ impl LagHistories {
 
         group.lag_seconds >= history.allowed_lag_seconds(group)
             && (has_stopped || stays_behind)
-            && !is_abandoned
+            && !history.is_abandoned
     }
+}
+
+/// Returns whether nobody seems to use a group any more.
+fn is_abandoned(group: &ConsumerGroupMetrics, wall_ms: i64) -> bool {
+    let is_old = |ms: i64| wall_ms.saturating_sub(ms) / 1000 > ABANDONED_LAG_SECONDS.cast_signed();
+    group.members == Some(0)
+        && group.lag_seconds > ABANDONED_LAG_SECONDS
+        && group.last_commit_ms.is_none_or(is_old)
 }
 
 impl LagHistory {

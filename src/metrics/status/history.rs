@@ -70,7 +70,7 @@ impl NodeHistory {
     /// Records the latest metrics, evaluates the rules, and returns the hints that have begun or
     /// ended. Call it about once per second.
     ///
-    /// `second` counts from the node's start. `wall_ms` is used only for display.
+    /// `second` counts from the node's start. `wall_ms` is the time since 1970.
     pub(crate) fn observe(
         &mut self,
         second: u64,
@@ -83,7 +83,7 @@ impl NodeHistory {
         let forecast = self.space.forecast(second, &metrics);
         metrics.disk.full_in_seconds = forecast.full_in_seconds;
         metrics.usual_flush_us = self.flushes.usual_us();
-        self.lags.observe(second, &mut metrics.groups);
+        self.lags.observe(second, wall_ms, &mut metrics.groups);
         // Sort before the rules run, so that the limit per kind keeps the worst hints.
         metrics.groups.sort_by_key(|g| Reverse(g.lag_records));
         metrics.clients.sort_by_key(|c| Reverse(c.cost()));

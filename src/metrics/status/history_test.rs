@@ -336,6 +336,17 @@ fn a_group_that_keeps_up_catches_up_or_is_abandoned_gives_no_hint() {
 }
 
 #[test]
+fn records_with_old_timestamps_make_no_group_abandoned() {
+    let mut history = crate::diagnosis::LagHistories::default();
+    for second in 0..100 {
+        let mut groups = committing_group(0, second, second);
+        groups[0].lag_seconds += 1_000_000;
+        history.observe(second, second.cast_signed() * 1000, &mut groups);
+        assert!(second < 60 || history.is_lagging(&groups[0]));
+    }
+}
+
+#[test]
 fn a_member_that_stops_within_a_small_backlog_is_named() {
     let stops = |members, second: u64| {
         let mut groups = committing_group(members, second, second.saturating_sub(5));

@@ -7,9 +7,6 @@ import subprocess
 
 from clients import HERE, java, run
 
-NOT_SERVED = [
-    "DescribeDelegationToken",
-]
 COMMANDS = "org.apache.kafka.tools"
 
 
@@ -17,7 +14,6 @@ def admin_client_calls(context):
     """The answers are checked there; what is not advertised is refused by the client itself."""
     said = run(java("compat.Administer", context.bootstrap)).decode()
     assert "administered" in said, said
-    assert f"not served: [{', '.join(NOT_SERVED)}]" in said, said
 
 
 def tools(commands):

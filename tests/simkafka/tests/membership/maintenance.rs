@@ -89,7 +89,11 @@ fn it_votes_at_once_but_campaigns_last() {
 
 #[test]
 fn it_campaigns_last_when_a_busy_leader_hangs() {
-    let world = World::new();
+    (0..4).for_each(hang_a_busy_leader);
+}
+
+fn hang_a_busy_leader(seed: u64) {
+    let world = World::with_seed(seed);
     let ([survivor, serviced, frozen], _) = world.cluster();
     survivor.create("orders", PARTITION_COUNT, 3);
     survivor.is_healthy();
@@ -103,7 +107,7 @@ fn it_campaigns_last_when_a_busy_leader_hangs() {
     frozen.host.pause(10 * SECOND);
     for _ in 0..40 {
         world.sim.run_for(SECOND / 10);
-        assert!(!leaders(&survivor, "orders").contains(&Some(serviced.id())));
+        assert!(!leaders(&survivor, "orders").contains(&Some(serviced.id())), "seed {seed}");
     }
     assert_eq!(leaders(&survivor, "orders"), [Some(survivor.id()); PARTITION_COUNT as usize]);
 }

@@ -1,6 +1,5 @@
 package compat;
 
-import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
@@ -61,7 +60,7 @@ public final class Administer {
       all.shares();
       all.transactions();
       all.replicas();
-      all.unserved();
+      all.refusals();
       all.deletions();
     }
     System.out.println("administered");
@@ -349,19 +348,15 @@ public final class Administer {
     fails(admin.alterPartitionReassignments(Map.of(zero, Optional.of(new NewPartitionReassignment(List.of(broker + 7))))).all(), InvalidReplicaAssignmentException.class);
   }
 
-  /** What is not advertised fails in the client, without harm to the connection. */
-  private void unserved() throws Exception {
-    List<String> names = new ArrayList<>();
-    Class<UnsupportedVersionException> unserved = UnsupportedVersionException.class;
+  /** These are refused with Kafka's errors, without harm to the connection. */
+  private void refusals() throws Exception {
     fails(admin.describeAcls(AclBindingFilter.ANY).values(), SecurityDisabledException.class);
-    fails(admin.describeDelegationToken().delegationTokens(), unserved);
-    names.add("DescribeDelegationToken");
+    fails(admin.describeDelegationToken().delegationTokens(), UnsupportedByAuthenticationException.class);
     FeatureUpdate present = new FeatureUpdate((short) 2, FeatureUpdate.UpgradeType.UPGRADE);
     get(admin.updateFeatures(Map.of("transaction.version", present), new UpdateFeaturesOptions()).all());
     FeatureUpdate lower = new FeatureUpdate((short) 1, FeatureUpdate.UpgradeType.UPGRADE);
     fails(admin.updateFeatures(Map.of("transaction.version", lower), new UpdateFeaturesOptions()).all(), InvalidUpdateVersionException.class);
     fails(admin.unregisterBroker(99).all(), BrokerIdNotRegisteredException.class);
-    System.out.println("not served: " + names);
   }
 
   private void deletions() throws Exception {
