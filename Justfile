@@ -195,6 +195,11 @@ budget *ARGUMENTS: _release
 yardstick *ARGUMENTS: _release
     BINARY={{release}} bench/peers/run yardstick {{ARGUMENTS}}
 
+[doc("Draw README's picture from the tables of docs/benchmarks.md")]
+[group("speed")]
+chart:
+    python3 -B bench/peers/chart.py >docs/beside-kafka.svg
+
 # docs/internals/bench-cluster.md has the parts: just bench-cluster --rounds 1 --parts bytes fresh cpu disk
 [doc("Measure three nodes beside three of Apache Kafka")]
 [group("speed")]
