@@ -32,13 +32,17 @@ def bytes_below(folder, but=None):
     return total
 
 
+def cores_of_a_node():
+    return min(2, len(os.sched_getaffinity(0)))
+
+
 def samples(metrics, name, label=""):
     """The values of a metric, one per series that has this label."""
     return [float(line.split()[-1]) for line in metrics.splitlines() if line.startswith(name + "{") and label in line]
 
 
 class Node:
-    """What is counted of either kind of node."""
+    """What is counted of each kind of node."""
 
     def written_bytes(self):
         """That it wrote directly, or made dirty in the page cache. The file system's own writes are not among them."""
@@ -65,7 +69,7 @@ class CorelogNode(Node, Corelog):
 
     def command(self):
         listeners = ["--listen-native", self.native, "--listen-peers", self.peers]
-        return self.serve(str(min(2, len(os.sched_getaffinity(0)))), *listeners, *self.joining, *self.settings)
+        return self.serve(str(cores_of_a_node()), *listeners, *self.joining, *self.settings)
 
     def in_cluster(self, nodes):
         names = ",".join(node.peers for node in nodes)

@@ -43,6 +43,10 @@ class Cost:
     def cpu_us_per_record(self) -> float:
         return self.cpu_seconds * 1e6 / self.records
 
+    def figures(self) -> dict[str, float]:
+        """Returns the costs by the names of the yardstick's columns."""
+        return {"bytes": self.written_bytes / (self.records * SIZE), "cpu": self.cpu_us_per_record()}
+
 
 @contextlib.contextmanager
 def counting(cluster: Cluster, topic: str) -> Iterator[Cost]:

@@ -138,9 +138,14 @@ def has_written_enough(cluster: Cluster, options: Namespace) -> Callable[[], boo
     return lambda: cluster.written_bytes() >= limit
 
 
+def warm_up_ms(options: Namespace) -> float:
+    """Returns how long a load at the highest rate runs before it is measured."""
+    return min(1000, options.seconds * 200)
+
+
 def flat_out(cluster: Cluster, options: Namespace, topic: str, partitions: int, load: list[str]) -> dict[str, Any]:
     """A load at the highest rate. The rate leaves out the start, in which the brokers' memory fills."""
-    arguments = [*load, "--partitions", str(partitions), "--warmup", f"{min(1000, options.seconds * 200)}ms"]
+    arguments = [*load, "--partitions", str(partitions), "--warmup", f"{warm_up_ms(options)}ms"]
     is_enough = has_written_enough(cluster, options)
     return checked(Load(cluster, options, topic, arguments, options.seconds).until(is_enough))
 

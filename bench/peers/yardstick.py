@@ -1,4 +1,4 @@
-"""corelog beside Apache Kafka, Redis, fio and an older binary, in turns.
+"""corelog beside Apache Kafka, Apache Iggy, Redis, fio and an older binary, in turns.
 
 A load is partitions : records per batch : connections : requests in flight. Records have 1,000 B.
 The loads of the part `everyday` have names.
@@ -20,6 +20,7 @@ import everyday
 import everyday_loads
 import fio
 import floors
+import iggy
 import instructions
 import latency
 import limited_device
@@ -53,7 +54,7 @@ THREE_NODES = ["6:100:6:5", "6:16:6:5", "6:100:1:1", "100:16:12:5", "6:1:48:16"]
 DURABILITIES = {"flushed": "disk", "written": "written", "memory": "memory"}
 # The length of a run without --seconds. The part `everyday` has five times as many loads as any other.
 SECONDS = 30
-SECONDS_OF_PART = {"everyday": 6, "limited": 120}
+SECONDS_OF_PART = {"everyday": 6, "iggy": 6, "limited": 120}
 SHORT = {"rounds": 1, "seconds": 2, "warm_up": 8, "parts": ["one"], "durabilities": ["flushed", "written"]}
 
 
@@ -70,7 +71,7 @@ def measure(cluster: Cluster, options: Namespace, load: str, *settings: str) -> 
     partitions, arguments = arguments_of(load)
     with temporary_topic(cluster, partitions, len(cluster.nodes), *settings) as topic, counting(cluster, topic) as cost:
         result = flat_out(cluster, options, topic, partitions, [*FLAT_OUT, *arguments])
-    return figures_of(result) | {"bytes": cost.written_bytes / (cost.records * SIZE), "cpu": cost.cpu_us_per_record()}
+    return figures_of(result) | cost.figures()
 
 
 def start_corelogs(stack: contextlib.ExitStack, options: Namespace, nodes: int, kind: type[CorelogNode] = CorelogNode) -> dict[str, Cluster]:
@@ -219,6 +220,7 @@ PARTS = {
     "beside": latency.beside, "one": one, "three": three, "retention": retention, "repair": repair,
     "counts": counts, "cores": cores.spread, "everyday": everyday_with_java,
     "suite": standard_suite.in_turns, "replicas": replicas.in_turns, "variants": variants.in_turns, "limited": limited_disk.in_turns,
+    "iggy": iggy.in_turns,
 }
 
 
@@ -226,7 +228,7 @@ def parse() -> Namespace:
     parser = parser_of(__doc__, 3, None, 25400, "sixty")
     parser.add_argument("--jars", required=True)
     parser.add_argument("--short", action="store_true", help="one round of 2 s: `one` in two minutes; Apache Kafka is not warm by then")
-    parser.add_argument("--parts", nargs="+", choices=PARTS, default=list(PARTS))
+    parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all, but `iggy` only with --iggy")
     parser.add_argument("--loads", nargs="+", help="instead of those of the parts `one` and `three`")
     parser.add_argument(
         "--everyday-loads", nargs="+", choices=everyday_loads.LOADS, default=list(everyday_loads.LOADS), metavar="NAME",
@@ -236,6 +238,8 @@ def parse() -> Namespace:
     parser.add_argument("--durabilities", nargs="+", choices=DURABILITIES, help="default: all, and `memory` only for single records")
     parser.add_argument("--before", help="an older binary, which takes turns in the parts `one`, `three`, `everyday` and `limited`")
     parser.add_argument("--guided", help="the guided binary, which takes turns in the part `variants`")
+    parser.add_argument("--iggy", type=os.path.abspath, metavar="DIR", help="a folder with iggy-server and iggy-bench, for the part `iggy`")
+    parser.add_argument("--iggy-set", action="append", default=[], metavar="KEY=VALUE", help="a setting of Iggy's nodes, such as SHARDING_PIN_CORES=true")
     parser.add_argument("--rates", nargs="+", type=int, default=[10_000, 50_000, 100_000, 200_000], help="records/s of the part `suite`")
     parser.add_argument("--suite-loads", nargs="+", metavar="NAME", help="of the part `suite`, as for `bench suite --only`")
     parser.add_argument("--replica-rates", nargs="+", type=int, default=[5_000, 25_000], help="records/s of the part `replicas`")
@@ -256,6 +260,9 @@ def parse() -> Namespace:
     if parser.parse_args().short:
         parser.set_defaults(**SHORT)
     options = parser.parse_args()
+    options.parts = options.parts or [part for part in PARTS if part != "iggy" or options.iggy]
+    if "iggy" in options.parts and (flaw := iggy.flaw_of_options(options)):
+        parser.error(flaw)
     for load in options.loads or []:
         if load.count(":") != 3 or not all(number.isdecimal() and int(number) for number in load.split(":")):
             parser.error(f"{load} is no load: give partitions:batch:connections:in-flight, such as 6:100:6:5. Names go to --everyday-loads")

@@ -11,6 +11,7 @@ Run = tuple[str, str, dict[str, float]]
 Cell = tuple[str, str, str]
 
 KAFKA = "Apache Kafka"
+IGGY = "Apache Iggy"
 # A page has no figure from fewer valid runs.
 PUBLISHED_RUNS_MIN = 3
 # Stands for a figure that too few valid runs have.
@@ -31,7 +32,7 @@ COLUMNS = {
     "messages": "messages between cores per record", "flushes": "flushes per record", "busiest": "busiest core, times the mean",
 }
 HIGHER_IS_BETTER = ("rate", "read")
-LOWER_IS_BETTER = ("p50", "p99", "p99.9", "end p99", "cpu")
+LOWER_IS_BETTER = ("p50", "p99", "p99.9", "end p99", "bytes", "cpu")
 
 
 def rounds(runs: list[Run], cell: Cell) -> list[float | None]:
@@ -76,9 +77,10 @@ def cell_text(runs: list[Run], cell: Cell, divisor: Cell | None = None) -> str:
 
 
 def beats_its_peer(runs: list[Run], cell: Cell) -> bool:
-    """Whether a figure of corelog or Apache Kafka is better than the other's, beyond both ranges."""
+    """Whether a figure of corelog or of the broker beside it is better than the other's, beyond both ranges."""
     who, load, figure = cell
-    peers = {"corelog": KAFKA, KAFKA: "corelog"}
+    peer = IGGY if rounds(runs, (IGGY, load, figure)) else KAFKA
+    peers = {"corelog": peer, peer: "corelog"}
     if who not in peers:
         return False
 
