@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use corelog_base::{Offset, PartitionIndex};
 
 use super::assignment::PartitionSpan;
 use crate::{Error, ErrorKind};
+
+/// How long a cluster may take to balance a new topic's leaders. corelog's controller plans that
+/// within two seconds, and a leader hands over once its successor has been in sync for three.
+const BALANCING_TIME: Duration = Duration::from_secs(6);
 
 /// The topic's partitions, grouped by their leaders. `L` describes a leader in one protocol.
 #[derive(Debug)]
@@ -30,6 +35,14 @@ impl<L: Clone> DiscoveredTopic<L> {
             !partitions.is_empty()
         });
         Self { leaders, durability: self.durability.clone() }
+    }
+}
+
+/// Waits until the leaders of a topic that was just created stay where they are. A run's
+/// connections don't follow them.
+pub(super) async fn wait_for_balancing(replicas: Option<i16>) {
+    if replicas > Some(1) {
+        tokio::time::sleep(BALANCING_TIME).await;
     }
 }
 

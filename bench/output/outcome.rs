@@ -326,6 +326,10 @@ fn invalid_reasons(
     let refused: u64 = counts.requests_refused.values().sum();
     let errors: Vec<&str> = counts.requests_refused.keys().map(String::as_str).collect();
     add(refused > 0, format!("{refused} requests were refused: {}", errors.join(", ")));
+    add(
+        errors.contains(&"NOT_LEADER_OR_FOLLOWER"),
+        "a leader has moved during the run: run it again".to_owned(),
+    );
 
     let unanswered = counts.requests_unanswered;
     add(unanswered > 0, format!("{unanswered} requests got no answer"));

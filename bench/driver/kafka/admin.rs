@@ -12,7 +12,7 @@ use corelog_wire::kafka::ErrorCode;
 use tokio::runtime::Runtime;
 
 use super::CLIENT_ID;
-use super::discovery::fetch_spans;
+use super::discovery::{fetch_spans, wait_for_new_topic};
 use crate::connection::runtime::new_runtime;
 use crate::driver::assignment::PartitionSpan;
 use crate::payload::has_foreign_record;
@@ -169,6 +169,7 @@ impl KafkaAdmin {
         for (_, outcome) in self.runtime.block_on(self.client.create_topics(&topics, false))? {
             outcome?;
         }
+        self.runtime.block_on(wait_for_new_topic(&self.client, &target.topic))?;
         self.all_spans(target).map(drop)
     }
 

@@ -11,7 +11,7 @@ use corelog_wire::kafka::{ApiKey, ErrorCode};
 
 use super::CLIENT_ID;
 use crate::driver::assignment::PartitionSpan;
-use crate::driver::layout::{DiscoveredTopic, join_offsets, offline_error};
+use crate::driver::layout::{DiscoveredTopic, join_offsets, offline_error, wait_for_balancing};
 use crate::protocol;
 use crate::settings::BenchTarget;
 use crate::{Error, ErrorKind};
@@ -93,6 +93,7 @@ async fn find_or_create_topic(
                 return Err(error.into());
             }
         }
+        wait_for_new_topic(client, name).await?;
     }
 
     let mut topics = client.topics(TopicFilter::Named(&[name])).await?;
@@ -102,6 +103,13 @@ async fn find_or_create_topic(
 
     target.check_topic(topic.partitions.len(), replication_factor(&topic))?;
     Ok(topic)
+}
+
+/// Waits until the leaders of a topic that was just created stay where they are.
+pub(super) async fn wait_for_new_topic(client: &Client, name: &str) -> Result<(), Error> {
+    let topics = client.topics(TopicFilter::Named(&[name])).await?;
+    wait_for_balancing(topics.get(name).and_then(replication_factor)).await;
+    Ok(())
 }
 
 /// Returns the lowest replica count among the partitions. A partition has extra replicas while it

@@ -9,7 +9,7 @@ use corelog_native::{Client, ErrorCode, NewTopic, Position, Topic};
 
 use super::connection::connect_client;
 use crate::driver::assignment::PartitionSpan;
-use crate::driver::layout::{DiscoveredTopic, join_offsets, offline_error};
+use crate::driver::layout::{DiscoveredTopic, join_offsets, offline_error, wait_for_balancing};
 use crate::protocol;
 use crate::settings::BenchTarget;
 use crate::{Error, clock};
@@ -87,14 +87,17 @@ async fn find_or_create_topic(client: &Client, target: &BenchTarget) -> Result<(
     }
 
     let exists = ErrorCode::TOPIC_ALREADY_EXISTS.0;
-    match client.create_topic(name, new_topic).await {
+    let is_new = match client.create_topic(name, new_topic).await {
         Err(error) if error.code() != Some(exists) => return Err(error.into()),
-        _ => {}
-    }
+        created => created.is_ok(),
+    };
 
     let topic = client.topic(name).await?;
-    let description = client.describe_topic(name).await.ok();
-    target.check_topic(topic.partitions.len(), description.map(|description| description.replicas))
+    let replicas = client.describe_topic(name).await.ok().map(|description| description.replicas);
+    if is_new {
+        wait_for_balancing(replicas).await;
+    }
+    target.check_topic(topic.partitions.len(), replicas)
 }
 
 /// Requests the earliest and the latest offset of each partition that the run uses.
