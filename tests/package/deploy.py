@@ -165,19 +165,20 @@ def grows(inventory, load, a, d):
     passed("a new server joins, and no other restarts")
 
 
-def benchmarks(inventory, a, b, c):
+def benchmarks(inventory, b, c, d):
+    """All three log in with their nodes' keys. Only the first server has the password of `admin`."""
     for name in ("key", "known_hosts"):
-        run("install", "-m", "600", inventory.folder / name, a.root / "root" / name)
-    ssh = "ssh -i /root/key -o UserKnownHostsFile=/root/known_hosts"
-    generators = " ".join(f"--generator '{ssh} deployer@{NETWORK}.{machine.number} sudo corelog'" for machine in (b, c))
+        run("install", "-m", "600", inventory.folder / name, b.root / "opt" / name)
+    ssh = "ssh -i /opt/key -o UserKnownHostsFile=/opt/known_hosts"
+    generators = " ".join(f"--generator '{ssh} deployer@{NETWORK}.{machine.number} sudo corelog'" for machine in (c, d))
     # A busy host makes a generator late, and the exit code 1.
-    output = a.sh(f"corelog bench run {BOOTSTRAP} --topic speed --partitions 6 --rate 100 --duration 4s --out /root/speed {generators}", code=None)
+    output = b.sh(f"corelog bench run {BOOTSTRAP} --topic speed --partitions 6 --rate 100 --duration 4s --out /opt/speed {generators}", code=None)
 
-    assert (a.root / "root/speed/result.json").exists(), output
-    result = json.loads((a.root / "root/speed/result.json").read_text())
+    assert (b.root / "opt/speed/result.json").exists(), output
+    result = json.loads((b.root / "opt/speed/result.json").read_text())
     same([generator["requests_scheduled"] for generator in result["generators"]], [200, 200])
     same(result["end_to_end_latency_us"]["samples"], 400)
-    a.sh("corelog topic delete speed")
+    b.sh("corelog topic delete speed")
     passed("two generators, over SSH and with TLS, give one report")
 
 
@@ -328,7 +329,7 @@ def main(scratch):
         load = Load(a)
         upgrades(inventory, load, a, c)
         grows(inventory, load, a, d)
-        benchmarks(inventory, a, b, c)
+        benchmarks(inventory, b, c, d)
         changes_a_setting(inventory, load, a, b)
         loses_a_drive(inventory, load, a, c)
         loses_a_server(inventory, load, d)

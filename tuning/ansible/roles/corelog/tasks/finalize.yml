@@ -18,3 +18,8 @@
         argv: ["{{ corelog_server.program }}", cluster, upgrade, finalize]
       changed_when: true
       when: (corelog_levels.stdout | from_json).level != (corelog_levels.stdout | from_json).next
+      register: corelog_finalized
+
+    - name: Show the result
+      ansible.builtin.debug:
+        msg: "{{ corelog_finalized.stdout | default('The highest feature level is finalized already.') }}"
