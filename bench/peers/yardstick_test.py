@@ -11,6 +11,7 @@ import unittest
 from unittest import mock
 
 import builds
+import chart
 import cores
 import latency
 import loads
@@ -70,13 +71,13 @@ class Report(unittest.TestCase):
                 with self.assertRaises(SystemExit):
                     report.page_of(pages, part)
 
-    def test_the_figures_of_readme_are_those_of_the_benchmarks(self):
-        root = pathlib.Path(__file__).resolve().parents[2]
-        figures = re.findall(r"\| \**[\d.,]+ \([\d.,]+–[\d.,]+\)\** ", (root / "README.md").read_text())
-        benchmarks = (root / "docs" / "benchmarks.md").read_text()
+    def test_the_figure_and_the_picture_of_readme_are_those_of_the_benchmarks(self):
+        page, docs = chart.BENCHMARKS.read_text(), chart.BENCHMARKS.parent
+        self.assertEqual((docs / "beside-kafka.svg").read_text(), chart.draw(page), "run `just chart`")
 
-        self.assertTrue(figures)
-        self.assertEqual([figure for figure in figures if figure not in benchmarks], [])
+        stated = re.search(r"([\d,]+) µs\s+per\s+record,\s+where\s+Kafka\s+took\s+([\d,]+)", (docs.parent / "README.md").read_text())
+        cells = [chart.read_cell(page, "replicas", "5 MB/s", broker, "cpu") for broker in chart.BROKERS]
+        self.assertEqual(list(stated.groups()), [cell.text.split()[0] for cell in cells])
 
     def test_a_build_is_named_by_the_mark_in_its_binary(self):
         for mark, name in [("", "release"), ("guided_lto_off", "profile-guided"), ("guided_lto_fat", "profile-guided, with fat LTO")]:
