@@ -273,6 +273,26 @@ def check_any_finding_is_shown(browser):
     assert shown == [f"Warning. Node 2: {remedy}", f"Warning. Node 2: t-0 (also u-1 and 3 more): {remedy}"], shown
 
 
+def check_a_topic_counts_unlisted_partitions(browser):
+    status = {"nodes": [], "hints": [], "findings": [], "unhealthy_partitions": []}
+    shown = browser.run(f"""import('{PAGE}page/notes.js').then(({{ notes }}) =>
+        notes({json.dumps(status)}, "z", {{ offline: 450, under_replicated: 0 }}).textContent)""")
+    assert "450 partitions are offline" in shown, shown
+
+
+def check_old_figures_are_dated(browser):
+    """As when a viewer returns to the tab after an hour."""
+    shown = browser.run(f"""import('{PAGE}page/live.js').then(async ({{ source }}) => {{
+        const [topics, now] = [source("topics", () => ({{}}), () => {{}}), Date.now];
+        await topics.load();
+        Date.now = () => now() + 3600e3;
+        topics.refresh();
+        Date.now = now;
+        return topics.failure.textContent;
+    }})""")
+    assert "What you see is from" in shown, shown
+
+
 def prepare_outages():
     for topic, replicas in [("a-single", "1"), ("a-double", "2")]:
         corelog("topic", "create", topic, "-p", "6", "-r", replicas)
@@ -399,7 +419,7 @@ def check_age_outlasts_restarts(browser, nodes, stack):
     def reported_lags():
         for host in HOSTS:
             with urllib.request.urlopen(PAGE.replace(HOSTS[0], host) + "metrics", timeout=WAIT_SECONDS) as response:
-                yield from re.findall(r'^corelog_group_lag_seconds{group="late"} (\S+)', response.read().decode(), re.MULTILINE)
+                yield from re.findall(r'^corelog_group_lag_seconds{.*group="late"} (\S+)', response.read().decode(), re.MULTILINE)
 
     assert max(map(float, reported_lags())) >= 3 * 3600
 
@@ -422,6 +442,8 @@ def main():
         check_tiered_topics(browser)
         check_disk_and_steps(browser)
         check_any_finding_is_shown(browser)
+        check_a_topic_counts_unlisted_partitions(browser)
+        check_old_figures_are_dated(browser)
         prepare_outages()
         check_selection_pauses_openly(browser, nodes)
         check_health_as_in_terminal(browser)
