@@ -5,7 +5,7 @@ super::row::define_excuses! {
     UnflushedTail {
         waives: "A single node with a weak durability loses its last second of records in a \
             crash.",
-        manual: "a partition loses the records since its last flush",
+        manual: "Records may be lost: those since the last flush",
     }
     OffsetsOfUnflushedTail {
         waives: "A consumer passes over the new records at the offsets of such a tail.",
@@ -15,13 +15,12 @@ super::row::define_excuses! {
     OvertakenAfterCrash {
         waives: "The order of the batches that are pending at a producer's first write after a \
             crash.",
-        manual: "After such a crash, each idempotent producer's next batch may overtake its \
-            earlier ones.",
+        manual: "An idempotent producer's next batch [may overtake]",
     }
     ResentUnderNewEpoch {
         waives: "One more copy of a batch that was in doubt when its producer took a new epoch.",
-        manual: "It never appears twice for an idempotent producer, unless the client [sends it \
-            again under a new epoch]",
+        manual: "An idempotent producer's retry is stored twice only if the client [takes a new \
+            epoch]",
     }
     SendInDoubt {
         waives: "A record is read although its send has ended with a timeout or a retriable \
@@ -76,7 +75,7 @@ super::row::define_excuses! {
     }
     WrongClocks {
         waives: "Records may expire early while most nodes trust a wrong clock.",
-        manual: "A wrong clock can still delete early",
+        manual: "A wrong clock [can still delete early]",
     }
     LastCopyDestroyed {
         waives: "A record may be missing if the nemesis has destroyed its last intact copy.",
@@ -96,25 +95,25 @@ super::row::define_excuses! {
     }
     RestoredSingleNode {
         waives: "Offsets since the backup of a single node may be assigned twice.",
-        manual: "A restored single node serves until a peer connects, so offsets may be given \
-            twice.",
+        manual: "A backup from before the cluster grew may assign offsets twice until another \
+            member connects.",
     }
     JoinedAfterBackup {
         waives: "A node that joined after a restored backup may stop as removed.",
-        manual: "Nodes that joined after the backup may stop as removed",
+        manual: "Keep all data directories, also of nodes that stop as removed.",
     }
     UnlinkedSegment {
         waives: "Records may be missing that most replicas wrote to a deleted segment.",
-        manual: "Somebody deletes or replaces a segment, and the node is killed before it \
-            notices.",
+        manual: "A segment is deleted or replaced on most replicas, and their nodes are killed \
+            before they notice",
     }
     LostOnMoveTarget {
         waives: "A record that the target of a move has lost may be only on a removed disk.",
-        manual: "The target of a move loses a file.",
+        manual: "The target of a move loses a file",
     }
     LostObject {
         waives: "The records of an object that the nemesis has destroyed may be missing.",
-        manual: "loses an object whose records the disks have dropped",
+        manual: "Records that the disks have dropped are lost",
     }
     TrimForLostObject {
         waives: "Older records are trimmed if a loss has fewer offsets than open transactions.",
@@ -124,7 +123,8 @@ super::row::define_excuses! {
     RecoveredFullReplica {
         waives: "After a recovery from a full disk, uploaded records may be only in the bucket, \
             and the partition may wait for the operator.",
-        manual: "If a partition is recovered from a replica that was full",
+        manual: "if health reports that \"no object is recorded\", the bucket still has those \
+            records.",
     }
     RecoveredDeposedLeader {
         waives: "A record that was sent before a recovery may be acknowledged after it, at the \
@@ -133,25 +133,25 @@ super::row::define_excuses! {
     }
     RecoveryWithoutJump {
         waives: "A recovery of a mirror may reuse lost offsets.",
-        manual: "A recovery gives offsets twice in a mirror topic",
+        manual: "Mirror topics and internal topics don't jump",
     }
     SecondHistoryInBucket {
         waives: "The restore of a recovered or restored partition may demand a choice.",
-        manual: "If a restore finds several histories",
+        manual: "Of several histories, [choose]",
     }
     UndoneTrim {
         waives: "A partition whose recovery undid a trim may wait for the operator.",
-        manual: "If some have expired since, health reports `tier_object_lost`",
+        manual: "(tiered-repair.md#lost-objects) those that have expired.",
     }
     UndecidedAtQuorumLoss {
         waives: "A commit whose marker may have been lost with a quorum may become an abort.",
-        manual: "Without proof, it is aborted in this partition, and may be torn",
+        manual: "Otherwise it is aborted in this partition, and may be torn",
     }
     RestartedProducer {
         waives: "A producer's commit is not tried after a restore. The producer takes a new \
             epoch instead.",
-        manual: "Restart transactional producers, or their next commit may include aborted \
-            records.",
+        manual: "Stop transactional producers before the node starts. Otherwise a commit may \
+            include aborted records",
     }
     ForgottenTransaction {
         waives: "A transaction may hang after its coordinator has lost its state.",
@@ -177,7 +177,7 @@ super::row::define_excuses! {
     SecondCluster {
         waives: "Emptied nodes may form a cluster that serves until a member reaches it. Its \
             offset commits may be lost.",
-        manual: "acknowledges records until a node of the first one connects to it",
+        manual: "second cluster acknowledges records that the first one lacks.",
     }
     ReplacementWaits {
         waives: "A node with an empty disk may wait for a dead one.",
@@ -186,17 +186,17 @@ super::row::define_excuses! {
     ReadyWithoutQuorum {
         waives: "A node may be ready without the records of a partition that lost its quorum.",
         manual: "Replace the next disk only when `/ready` answers 200 and `corelog cluster \
-            health` says healthy.",
+            health` reports",
     }
     FullTierCache {
         waives: "A read from the bucket may wait for the range of a reader that has left.",
-        manual: "In a full cache, a reader may wait 30 s for one that has left.",
+        manual: "If it is full, a reader may wait 30 s",
     }
 
     // The workload `switch`.
     UnmirroredTail {
         waives: "After a failover, recent records are missing beyond the standby's log end.",
-        manual: "A failover loses the records that were not mirrored yet.",
+        manual: "A failover loses the records that were not mirrored yet",
     }
     UnmirroredMarker {
         waives: "A failover aborts a committed transaction that was still open at the standby.",
@@ -205,11 +205,11 @@ super::row::define_excuses! {
     }
     UnmirroredCommit {
         waives: "After a failover, a group has an offset that it had shortly before.",
-        manual: "Groups read again what they committed in the last seconds.",
+        manual: "not mirrored yet, and the latest commits",
     }
     UnmirroredTopicChange {
         waives: "After a failover, a recent topic, partition or setting is missing.",
-        manual: "The latest changes to topics may be missing.",
+        manual: "and the latest commits and changes to topics.",
     }
     ForgottenDifferences {
         waives: "A failover during a fault doesn't name a difference.",
@@ -237,8 +237,7 @@ super::row::define_excuses! {
     }
     MirrorMissedTombstones {
         waives: "After an outage, the mirror of a topic with short-lived tombstones has stopped.",
-        manual: "So does a compacted one that may have missed tombstones, after a lag above \
-            `delete.retention.ms`.",
+        manual: "So does a compacted one that may have missed tombstones.",
     }
     OvertakenMirror {
         waives: "A switch names a gap, whose records the old primary had deleted.",
@@ -251,7 +250,8 @@ super::row::define_excuses! {
     }
     StrandedRecords {
         waives: "Reverse mirroring is refused for the offsets that a failover has left behind.",
-        manual: "That also works after a failover, unless the old source has further records.",
+        manual: "That also works after a failover. If the old source has further records, the \
+            command names their offsets",
     }
     StrandedCommit {
         waives: "Reverse mirroring is refused for a commit that only the lost source has.",
