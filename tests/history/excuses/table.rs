@@ -123,8 +123,7 @@ super::row::define_excuses! {
     RecoveredFullReplica {
         waives: "After a recovery from a full disk, uploaded records may be only in the bucket, \
             and the partition may wait for the operator.",
-        manual: "if health reports that \"no object is recorded\", the bucket still has those \
-            records.",
+        manual: "If a partition is recovered from a replica that was full",
     }
     RecoveredDeposedLeader {
         waives: "A record that was sent before a recovery may be acknowledged after it, at the \
@@ -133,15 +132,15 @@ super::row::define_excuses! {
     }
     RecoveryWithoutJump {
         waives: "A recovery of a mirror may reuse lost offsets.",
-        manual: "Mirror topics and internal topics don't jump",
+        manual: "A recovery gives offsets twice in a mirror topic",
     }
     SecondHistoryInBucket {
         waives: "The restore of a recovered or restored partition may demand a choice.",
-        manual: "Of several histories, [choose]",
+        manual: "If a restore finds several histories",
     }
     UndoneTrim {
         waives: "A partition whose recovery undid a trim may wait for the operator.",
-        manual: "(tiered-repair.md#lost-objects) those that have expired.",
+        manual: "If some have expired since, health reports `tier_object_lost`",
     }
     UndecidedAtQuorumLoss {
         waives: "A commit whose marker may have been lost with a quorum may become an abort.",
@@ -186,17 +185,17 @@ super::row::define_excuses! {
     ReadyWithoutQuorum {
         waives: "A node may be ready without the records of a partition that lost its quorum.",
         manual: "Replace the next disk only when `/ready` answers 200 and `corelog cluster \
-            health` reports",
+            health` says healthy.",
     }
     FullTierCache {
         waives: "A read from the bucket may wait for the range of a reader that has left.",
-        manual: "If it is full, a reader may wait 30 s",
+        manual: "In a full cache, a reader may wait 30 s for one that has left.",
     }
 
     // The workload `switch`.
     UnmirroredTail {
         waives: "After a failover, recent records are missing beyond the standby's log end.",
-        manual: "A failover loses the records that were not mirrored yet",
+        manual: "A failover loses the records that were not mirrored yet.",
     }
     UnmirroredMarker {
         waives: "A failover aborts a committed transaction that was still open at the standby.",
@@ -205,11 +204,11 @@ super::row::define_excuses! {
     }
     UnmirroredCommit {
         waives: "After a failover, a group has an offset that it had shortly before.",
-        manual: "not mirrored yet, and the latest commits",
+        manual: "Groups read again what they committed in the last seconds.",
     }
     UnmirroredTopicChange {
         waives: "After a failover, a recent topic, partition or setting is missing.",
-        manual: "and the latest commits and changes to topics.",
+        manual: "The latest changes to topics may be missing.",
     }
     ForgottenDifferences {
         waives: "A failover during a fault doesn't name a difference.",
@@ -237,7 +236,8 @@ super::row::define_excuses! {
     }
     MirrorMissedTombstones {
         waives: "After an outage, the mirror of a topic with short-lived tombstones has stopped.",
-        manual: "So does a compacted one that may have missed tombstones.",
+        manual: "So does a compacted one that may have missed tombstones, after a lag above \
+            `delete.retention.ms`.",
     }
     OvertakenMirror {
         waives: "A switch names a gap, whose records the old primary had deleted.",
